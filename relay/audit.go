@@ -55,7 +55,7 @@ type AuditStatus struct {
 	Qualified string `json:"-"`
 }
 
-// qualify makes a say that rows are not in Kafka, if the list has such rows.
+// qualify rewrites the summary if list has rows that are not in Kafka, so that the summary does not read as all clear.
 func (a *AuditStatus) qualify(list []problem.Problem) {
 	var updates, others int64
 	var doubted, waiting bool
@@ -143,6 +143,7 @@ type AuditHooks struct {
 	Servers func() json.RawMessage
 }
 
+// auditHooks connects the audit to the session. The loader has not finished a pending skip yet when this is called.
 func (s *session) auditHooks(ruleHistory string) AuditHooks {
 	losses := &s.saver.history.losses
 	save := func() { async.Notify(s.saver.requested) }
@@ -178,10 +179,13 @@ func (s *session) knownServers() (servers json.RawMessage) {
 func (s *session) doneWith(transactions *gtid.Set, at time.Time) bool {
 	p := s.tracker.Position()
 	if transactions == nil {
-		oldest, held := s.stalls.held.Oldest() // after p: the ledger has a row before the tracker passes it
+		// Polling has no GTIDs, so compare times. Read held after p, because held counts a row before the tracker
+		// advances past it.
+		oldest, held := s.stalls.held.Oldest()
 		return s.progress.caughtUpAt.Load() >= at.UnixMicro() && (!held || !oldest.Before(at)) &&
 			(p.InFlight == 0 || p.OldestCommitMicros >= at.UnixMicro())
 	}
+
 	if s.progress.inSnapshot.Load() || !p.Set.ContainsSet(transactions) {
 		return false
 	}
@@ -189,6 +193,7 @@ func (s *session) doneWith(transactions *gtid.Set, at time.Time) bool {
 	if src := s.currentInput().Status(); src.Address == "" || !src.FailingSince.IsZero() {
 		return false
 	}
+
 	var stored bool
 	s.saved.update(func() { stored = s.saved.set.ContainsSet(transactions) })
 	if !stored {
@@ -206,7 +211,8 @@ func (s *session) describeAudit(st *Status, found *problemCollector) {
 	}
 }
 
-// isReproducible reports whether the row and the rules alone show that it is poison.
+// isReproducible reports whether the row and the rules alone show that the row is poison, or a skip of its topic covers
+// it.
 func (p *Poison) isReproducible() bool {
 	routed, ok := errors.AsType[*router.Poison](p.Err)
 	return ok && routed.Reason != router.ReasonSchemaMismatch

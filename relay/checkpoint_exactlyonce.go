@@ -20,20 +20,24 @@ type committer struct {
 	progress *progress
 	points   Points
 
-	enqueueCtx context.Context // the pump returns promptly once it ends
+	enqueueCtx context.Context
 	pumpEnded  <-chan struct{}
 
+	// mu guards the next three fields.
 	mu       sync.Mutex
-	partial  checkpoint.Begun // the source transaction being enqueued; Rows is 0 if there is none
-	batch    RowBatch         // if not nil, open.Rows counts the rows of this batch instead
+	partial  checkpoint.Begun // the source transaction that is being enqueued; Rows is 0 if there is none
+	batch    RowBatch         // if not nil, partial.Rows counts the rows of this batch instead
 	enqueued uint64           // records so far
 
-	commitSlot chan struct{}  // holds a token during a commit, and guards the next two fields
+	// commitSlot is a lock whose wait a context can end. It holds a token during a commit, and guards pending and
+	// lastCut.
+	commitSlot chan struct{}
 	pending    *pendingCommit // cut but not committed
-	lastCut    uint64         // enqueued, at the last cut
+	lastCut    uint64         // the value of enqueued at the last cut
 	committed  atomic.Bool
 }
 
+// pendingCommit is a Kafka transaction that has been cut.
 type pendingCommit struct {
 	mark       checkpoint.Mark
 	position   checkpoint.Position
@@ -55,9 +59,9 @@ func (c *committer) due() <-chan struct{} {
 	return c.sink.Due()
 }
 
-// countRowsLocked records that the pump is done with the first rows of a transaction or batch. mu must be held.
+// countRowsLocked records how many of the first rows of a transaction or batch the pump has finished.
 func (c *committer) countRowsLocked(from *origin, rows int) {
-	if from.batch == nil && c.partial.GTID != string(from.name) {
+	if from.batch == nil && c.partial.GTID != string(from.name) { // the comparison avoids an allocation per row
 		c.partial.GTID = string(from.name)
 	}
 	c.batch = from.batch
@@ -74,11 +78,14 @@ func (c *committer) commit(ctx context.Context) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
+
+	// An earlier call may have timed out with its outcome unknown. Its transaction must commit before the next cut.
 	if c.pending != nil {
 		if err := c.commitPending(ctx); err != nil {
 			return err
 		}
 	}
+
 	if err := c.cut(ctx); err != nil || c.pending == nil {
 		return err
 	}
@@ -94,6 +101,9 @@ func (c *committer) cut(ctx context.Context) error {
 			return err
 		}
 	}
+
+	// The checkpoint becomes visible together with the records, so it can treat all of them as acknowledged. If the cut
+	// falls inside a source transaction or a batch, the checkpoint also says how many of those rows it includes.
 	mark, position := c.progress.tracker.Mark()
 	next, err := c.saver.build(position, c.enqueued != c.lastCut, func(uint64) bool { return true })
 	switch {
@@ -107,6 +117,7 @@ func (c *committer) cut(ctx context.Context) error {
 			return err
 		}
 	}
+
 	c.points.hit(PointBeforeSave)
 	if err := c.sink.Cut(next); err != nil {
 		return fmt.Errorf("adding the checkpoint to the transaction: %w", err)
@@ -116,8 +127,8 @@ func (c *committer) cut(ctx context.Context) error {
 	return nil
 }
 
-// awaitOutcomesLocked waits until no broker can reject a record of the open transaction, because its checkpoint must list the
-// failed rows. mu is held. It is released for a pump that has to end meanwhile.
+// awaitOutcomesLocked waits until no broker can reject a record of the open transaction, because the checkpoint must
+// list the failed rows for the marker.
 func (c *committer) awaitOutcomesLocked(ctx context.Context) error {
 	pumping, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -125,6 +136,8 @@ func (c *committer) awaitOutcomesLocked(ctx context.Context) error {
 	if err := c.sink.Drain(pumping); err == nil || c.enqueueCtx.Err() == nil {
 		return err
 	}
+
+	// The session is ending, and the pump may need mu before it can return.
 	c.mu.Unlock()
 	<-c.pumpEnded
 	c.mu.Lock()

@@ -22,11 +22,12 @@ import (
 	"outbox-relay/router"
 )
 
-// history is what a process remembers of its checkpoint, so that source.start applies at most once.
+// history is what a process remembers across sessions and reloads. Above all, it tells a first start from a lost
+// checkpoint. Only a first start may apply source.start, which can skip rows.
 type history struct {
-	firstPosition *gtid.Set                             // result of FirstPosition; used by Run's goroutine only
-	omitted       *loss.Loss                            // result of Omitted; likewise
-	last          atomic.Pointer[checkpoint.Checkpoint] // last loaded or saved; immutable
+	firstPosition *gtid.Set                             // the result of Options.FirstPosition; only the lifecycle uses it
+	omitted       *loss.Loss                            // the result of Options.Omitted; only the lifecycle uses it
+	last          atomic.Pointer[checkpoint.Checkpoint] // the checkpoint that was last loaded or saved; immutable
 
 	losses    lossState
 	openCodes openCodes
@@ -51,27 +52,28 @@ func editable(c *checkpoint.Checkpoint) *checkpoint.Checkpoint {
 	return &out
 }
 
-// loader starts the sessions of one period of leadership: it loads or creates the checkpoint, adjusts it, and claims it
-// by saving a higher fencing token. It belongs to Run's goroutine.
+// loader starts the sessions of one period of leadership. It loads or creates the checkpoint, adjusts it, and claims it
+// by saving a higher fencing token. From then on, the store refuses the saves of the previous instance. Only the
+// lifecycle's goroutine uses a loader.
 type loader struct {
 	relay *Relay
 	store checkpoint.Store
 
-	token       uint64              // the last one saved or attempted; 0 before the first attempt
+	token       uint64              // the fencing token that was last saved or attempted; 0 at first
 	claimed     bool                // one of those saves has succeeded
 	fencedTerm  uint64              // lease term in which this instance was fenced; 0 if it was not
 	knownPoison *knownPoison        // where the next session halts
 	permit      *poisonrows.Permit  // from the request that has ended the last halt, or nil
 	purged      *binlog.SourceError // if set, the next session begins with a snapshot
-	gap         uint64              // number of purged transactions that the next session gives up
-	topicSkip   *topicSkipRequest   // what the next session gives up, if it is open
-	covered     *gtid.Set           // what the source had executed when the last such snapshot was stored; nil without one
+	gap         uint64              // the number of purged transactions that this snapshot replaces
+	topicSkip   *topicSkipRequest   // the skip that the next session stores, if it is still pending
+	covered     *gtid.Set           // what the source had executed at the last snapshot for a gap; may be nil
 }
 
 // maxFencedClaims is how often a claim may be fenced before that counts as a takeover even without a newer token.
 const maxFencedClaims = 3
 
-// carryOver takes over what a session that ran under the given lease term left for the next one.
+// carryOver keeps what a session has left for the next session. term is the lease term under which that session ran.
 func (l *loader) carryOver(again *restart, term uint64) {
 	l.purged = again.purged
 	l.topicSkip = cmp.Or(again.topicSkip, l.topicSkip)
@@ -93,6 +95,7 @@ func (l *loader) newSession(ctx context.Context) (*session, error) {
 		}
 		term := r.opts.Lease.State().Term
 		s, err := l.claim(ctx, term)
+
 		var storeErr *checkpoint.Error
 		switch {
 		case err == nil, ctx.Err() != nil:
@@ -103,6 +106,7 @@ func (l *loader) newSession(ctx context.Context) (*session, error) {
 			}
 			continue
 		case errors.Is(err, checkpoint.ErrFenced):
+			// The next attempt loads the checkpoint again, and so finds out whether another instance has saved it.
 			fenced++
 			if fenced == maxFencedClaims {
 				return nil, errTakenOver
@@ -123,16 +127,19 @@ func (l *loader) newSession(ctx context.Context) (*session, error) {
 		default:
 			return nil, err
 		}
+
 		if err := backoff.Sleep(ctx, backoff.Delay(failures, minRetry, r.opts.SaveInterval)); err != nil {
 			return nil, err
 		}
 	}
 }
 
-// isEstablished reports whether this process has led or stood by. A denial is then a change, and no wrong setup.
+// isEstablished reports whether this process has already been active or a standby. A denied login or privilege then
+// means that something has changed, so the relay retries. A new process exits instead, because its setup is wrong.
 func (l *loader) isEstablished() bool { return l.claimed || l.relay.history.sawOtherLeader.Load() }
 
-// halt shows why no session can start. It returns nil when it is time to try again.
+// halt is the halted state without a session: it shows why no session can start, and waits. It returns nil when it is
+// time to try again.
 func (l *loader) halt(ctx context.Context, h *HaltError, failures int) error {
 	r := l.relay
 	h.retrying = h.retryable() && !r.opts.exitsOn(h)
@@ -140,6 +147,7 @@ func (l *loader) halt(ctx context.Context, h *HaltError, failures int) error {
 	if r.opts.exitsOn(h) {
 		return h
 	}
+
 	var retry <-chan time.Time
 	if h.retrying {
 		retry = time.After(haltRetryDelay(failures))
@@ -156,7 +164,8 @@ func (l *loader) halt(ctx context.Context, h *HaltError, failures int) error {
 	return ctx.Err()
 }
 
-// claim makes one attempt. Nothing is read from a position before it is stored.
+// claim makes one attempt to load, adjust and save the checkpoint, and returns the session that continues from there.
+// Nothing is read before that save, so a skip or a first position is durable before it takes effect.
 func (l *loader) claim(ctx context.Context, term uint64) (*session, error) {
 	r := l.relay
 	skip := r.halts.pendingSkip()
@@ -164,6 +173,9 @@ func (l *loader) claim(ctx context.Context, term uint64) (*session, error) {
 	if err != nil {
 		return nil, err
 	}
+
+	// If another instance has saved since this one did, the operator's requests refer to an outdated position. If this
+	// instance was also fenced in this lease term, the other instance is active although this one holds a lease.
 	previous, lastSaved := c.Instance, c.Time
 	if l.token > 0 && savedByOther(c, l.token, r.opts.Instance) {
 		if l.fencedTerm == term {
@@ -174,6 +186,8 @@ func (l *loader) claim(ctx context.Context, term uint64) (*session, error) {
 		skip, l.knownPoison, l.permit = nil, nil, nil
 		r.history.sawOtherLeader.Store(true)
 	}
+
+	// Adjust the checkpoint to the operator's requests, and to the present rules and tables.
 	if skip != nil {
 		skip.apply(c)
 		l.knownPoison, l.permit = nil, skip.plan.permit
@@ -196,6 +210,7 @@ func (l *loader) claim(ctx context.Context, term uint64) (*session, error) {
 	l.planTopicSkip(c)
 	c.RuleHistory = r.opts.RuleHistory.Continue(ctx, c, time.Now())
 	permit := l.planPermit(c)
+
 	l.token = c.FencingToken + 1
 	s, err := newSession(r, l.store, c, term)
 	if err != nil {
@@ -213,9 +228,12 @@ func (l *loader) claim(ctx context.Context, term uint64) (*session, error) {
 	if skip != nil {
 		s.readBeforeHalt = skip.readBeforeHalt
 	}
+
+	// This save claims the checkpoint. If it fails, the requests stay pending for the next attempt.
 	if err := s.saver.save(ctx); err != nil {
 		return nil, err
 	}
+
 	for _, found := range c.Losses {
 		r.logLoss(found)
 	}
@@ -245,7 +263,8 @@ func logTakeover(log *slog.Logger, previous string, lastSaved time.Time) {
 	log.Info("this standby has taken over as the active instance")
 }
 
-// planPermit returns the permit for a session that continues from c, or nil. c gets only its range, for verify.
+// planPermit returns the permit for a session that continues from c, or nil. c stores only the permit's range of
+// transactions, which verify needs.
 func (l *loader) planPermit(c *checkpoint.Checkpoint) *poisonrows.PermitCursor {
 	read := l.relay.opts.Wiring.StandIns
 	if l.permit == nil || read == nil || c.GTIDSet.ContainsSet(l.permit.Through) {
@@ -261,7 +280,8 @@ func (l *loader) planPermit(c *checkpoint.Checkpoint) *poisonrows.PermitCursor {
 	return poisonrows.NewPermitCursor(l.permit, read)
 }
 
-// load returns the checkpoint to continue from. The caller may change it.
+// load returns the checkpoint to continue from, which the caller may change. A missing checkpoint counts as a first
+// start only if this process has seen neither a checkpoint nor another leader that may have published.
 func (l *loader) load(ctx context.Context, skip *skipRequest) (*checkpoint.Checkpoint, error) {
 	r := l.relay
 	c, err := l.store.Load(ctx)
@@ -284,6 +304,8 @@ func (l *loader) load(ctx context.Context, skip *skipRequest) (*checkpoint.Check
 	return nil, &lostCheckpoint{cause: err, last: last}
 }
 
+// firstCheckpoint returns the checkpoint of a first start. A repeated attempt reuses the position, because a later
+// position would skip the rows that were committed in between.
 func (l *loader) firstCheckpoint(ctx context.Context) (*checkpoint.Checkpoint, error) {
 	r := l.relay
 	if r.history.firstPosition == nil {
@@ -296,6 +318,7 @@ func (l *loader) firstCheckpoint(ctx context.Context) (*checkpoint.Checkpoint, e
 			r.history.omitted = r.opts.Omitted(ctx)
 		}
 	}
+
 	c := &checkpoint.Checkpoint{
 		Name: r.opts.Name, GTIDSet: r.history.firstPosition.Clone(), Tables: r.opts.Tables, Origin: r.opts.Origin,
 	}
@@ -305,6 +328,7 @@ func (l *loader) firstCheckpoint(ctx context.Context) (*checkpoint.Checkpoint, e
 	if omitted := r.history.omitted; omitted != nil {
 		c.Losses = c.Losses.Add(*omitted, time.Now())
 	}
+	// In binlog mode, load halts a standby that takes over without a checkpoint. Polling can continue from the tables.
 	if r.opts.OpenPoller != nil && r.opts.NewAuditor != nil && r.history.sawOtherLeader.Load() {
 		c.Losses = c.Losses.Add(loss.Loss{
 			Reason: loss.Unaudited,
@@ -334,6 +358,7 @@ func (l *loader) planSnapshot(ctx context.Context, c *checkpoint.Checkpoint) err
 			}
 		}
 	}
+
 	var dropped []string
 	c.Snapshot, dropped = c.Snapshot.Only(func(table string) bool { return router.Watches(o.Tables, table) })
 	if len(dropped) > 0 {
@@ -342,13 +367,14 @@ func (l *loader) planSnapshot(ctx context.Context, c *checkpoint.Checkpoint) err
 	return nil
 }
 
-// replaceGap gives up the purged transactions, if the last session ended with any, and plans a snapshot of all tables.
-// The binlogs that remain are read afterwards, since they also hold rows that were deleted since. It returns the
+// replaceGap discards the purged transactions, if the last session ended with any, and plans a snapshot of all tables.
+// The remaining binlogs are read afterwards, because they also have rows that were deleted since. It returns the
 // transactions that such a snapshot covers.
 func (l *loader) replaceGap(ctx context.Context, c *checkpoint.Checkpoint) (covered *gtid.Set, err error) {
 	if l.purged == nil {
 		return l.covered, nil
 	}
+
 	r, missing := l.relay, l.purged.Missing
 	l.gap = missing.Count()
 	unread := *cmp.Or(l.purged.Unread, &loss.Loss{Reason: loss.Purged})
@@ -360,7 +386,9 @@ func (l *loader) replaceGap(ctx context.Context, c *checkpoint.Checkpoint) (cove
 	c.BinlogFile = ""
 	c.BinlogPosition = 0
 	c.Stalled = nil
-	// More can be purged while a snapshot runs. Without this, one that outlasts a binlog file would never be the last.
+
+	// More binlogs can be purged while a snapshot runs. If that always led to another snapshot, a snapshot that
+	// outlasts a binlog file would be repeated forever.
 	if l.covered != nil && l.covered.ContainsSet(missing) {
 		r.log.Warn("more binlogs were purged during the snapshot, which covers them", "count", l.gap)
 		return l.covered, nil

@@ -68,7 +68,8 @@ func unwatchedLoss(from time.Time, tables ...string) loss.Loss {
 	}
 }
 
-// retiredTables keeps Checkpoint.Retired during a session.
+// retiredTables keeps Checkpoint.Retired during a session: the tables that have lost their rules, and have had no
+// INSERT since.
 type retiredTables struct {
 	since      time.Time // the commit time of the session's start
 	recordLoss func(loss.Loss)
@@ -94,7 +95,8 @@ func (t *retiredTables) forSource() (tables []binlog.RetiredTable) {
 	return tables
 }
 
-// reportInsert reports a table once, so that a dismissal lasts. Only the source calls it.
+// reportInsert records a possible loss for a table, and removes the table from the list. Later INSERTs are not
+// reported, so a dismissal lasts. Only the source calls reportInsert.
 func (t *retiredTables) reportInsert(table string) {
 	idle := t.list()
 	at := slices.Index(idle, table)

@@ -20,7 +20,8 @@ import (
 	"outbox-relay/internal/table/rulehistory"
 )
 
-// saver builds a session's checkpoints and stores them.
+// saver builds a session's checkpoints and stores them. With exactly-once delivery, the committer usually stores them
+// instead, and calls only build and recordOutcome.
 type saver struct {
 	opts     *Options
 	log      *slog.Logger
@@ -50,7 +51,8 @@ type saver struct {
 
 	auditState func() json.RawMessage // may be nil
 
-	// mu allows one save at a time and guards what follows. A committer serializes its own calls instead.
+	// mu allows one save at a time, and guards the fields below. A committer does not lock mu, and serializes its calls
+	// of build and recordOutcome with its commitSlot instead.
 	mu         sync.Mutex
 	dirty      bool            // save even if nothing has changed
 	generation uint64          // of the stored position
@@ -58,12 +60,12 @@ type saver struct {
 	servers    json.RawMessage // as stored
 	audit      json.RawMessage // as stored
 	paused     time.Time       // as stored
-	lastWrite  time.Time
-	failures   int
-	uncertain  bool // the last save failed or was canceled, and may have been stored
+	lastWrite  time.Time       // when the last save succeeded
+	failures   int             // the saves in a row that have failed
+	uncertain  bool            // the last save failed or was canceled, and may have been stored
 }
 
-// markingState keeps Checkpoint.Marking.
+// markingState provides Checkpoint.Marking, the unfinished work of the marker.
 type markingState interface {
 	// Changed reports whether a checkpoint should be saved even if the position is the same.
 	Changed() bool
@@ -73,16 +75,16 @@ type markingState interface {
 	Stored(position *gtid.Set)
 }
 
-// savedState is what the store holds. Only the saver changes it.
+// savedState describes the stored checkpoint. Only the saver changes it.
 type savedState struct {
-	mu     sync.Mutex
+	mu     sync.Mutex // guards all fields
 	set    *gtid.Set
 	at     time.Time // when the store was last known to hold the position
 	file   string
 	pos    uint64
-	server string // that file and pos belong to
+	server string // the UUID of the server that file and pos belong to
 	last   *checkpoint.Last
-	err    error
+	err    error // of the last save
 }
 
 const (
@@ -98,6 +100,7 @@ const (
 func (s *saver) save(ctx context.Context) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	// With the store on the source, each save is a transaction that the saved set cannot contain. Saving again after
 	// a rotation moves that transaction into the newest binlog, which cannot be purged.
 	refresh := s.progress.rotated.Swap(false) || time.Since(s.lastWrite) >= ownSaveInterval
@@ -105,7 +108,9 @@ func (s *saver) save(ctx context.Context) error {
 	if s.source != nil {
 		server = s.source.Status().ServerUUID.String()
 	}
+
 	s.trickle.unsaved.Store(0)
+	// The tracker advances past the held records of stalled topics, so the position must come from held.
 	progress := s.held.Progress(server)
 	p := progress.Position
 	s.dirty = s.dirty || refresh && !s.saved.set.Equal(p.Set)
@@ -117,19 +122,21 @@ func (s *saver) save(ctx context.Context) error {
 	if p.Done {
 		c.SourceUUID = progress.Server // the position may be older than a failover
 	}
+
 	s.opts.Points.hit(PointBeforeSave)
 	err = s.store.Save(ctx, c)
 	s.opts.Points.hit(PointAfterSave)
 	return s.recordOutcome(ctx, p, c, err)
 }
 
-// build returns the checkpoint at p. Without force it returns nil if the stored one is up to date. acked reports
-// whether a batch's records are in Kafka once the checkpoint is stored.
+// build returns the checkpoint at p. Unless force is set, it returns nil if the stored checkpoint is up to date. acked
+// reports whether a batch's records are in Kafka once the checkpoint is stored.
 func (s *saver) build(
 	p checkpoint.Position, force bool, acked func(seq uint64) bool,
 ) (_ *checkpoint.Checkpoint, err error) {
 	s.activity.enter(phaseWorking)
 	defer s.activity.enter(phaseWaiting)
+
 	columns, servers, paused := s.columns, s.servers, s.pause.pausedSince()
 	if s.source != nil {
 		if columns, err = s.source.Columns(p.Set); err != nil {
@@ -141,18 +148,22 @@ func (s *saver) build(
 			return nil, err
 		}
 	}
-	retired := s.retired.list()     // before the losses, which replace its entries
-	topics := s.currentTopicState() // likewise
+
+	// The order of the following reads matters. Each component records a possible loss before it advances its own
+	// state. The losses are read last, so a checkpoint never has that new state without the loss.
+	retired := s.retired.list()
+	topics := s.currentTopicState()
 	cluster := s.cluster.check()
-	// A binlog position moves with its first row, and that save takes the cluster along. Polling has no position.
+	// In binlog mode, the first row moves the position, and that save stores the cluster too. Polling has no position.
 	force = force || s.opts.OpenPoller != nil && cluster != s.history.storedCluster()
 	var audit json.RawMessage
 	if s.auditState != nil {
-		audit = s.auditState() // after p for its skipped rows, and before the losses that it has found
+		audit = s.auditState() // after p, so that it has the rows that were skipped before p
 	}
-	// After p, so that it has every earlier loss.
 	losses, storedLosses := s.history.losses.openAndStored()
-	listed, changed := s.problems.NextCheckpoint(s.history.last.Load())        // likewise
+	listed, changed := s.problems.NextCheckpoint(s.history.last.Load())
+
+	// If nothing has changed, the stored checkpoint counts as fresh without a write.
 	force = force || changed || topics.ids != s.history.storedTopicState().ids // offsets alone are not worth a save
 	same := bytes.Equal(columns, s.columns) && bytes.Equal(servers, s.servers) && paused.Equal(s.paused) &&
 		losses.Equal(storedLosses) && bytes.Equal(audit, s.audit)
@@ -163,6 +174,7 @@ func (s *saver) build(
 		s.history.losses.setSaved(losses)
 		return nil, nil
 	}
+
 	c := &checkpoint.Checkpoint{
 		Name: s.opts.Name, Tables: s.opts.Tables, FencingToken: s.token, Instance: s.opts.Instance, Time: time.Now(),
 		GTIDSet: p.Set, Begun: s.partial.remainingAfter(p.Set), Skips: s.skips.remainingAfter(p),
@@ -183,7 +195,9 @@ func (s *saver) build(
 			c.Last = &checkpoint.Last{GTID: p.Last.String(), CommitMicros: p.LastCommitMicros}
 		}
 	}
+
 	c.RuleHistory = s.rules.State(c)
+	// A finished snapshot is kept until the position reaches its end, so that a new session can count the overlap.
 	if x := p.Snapshot; x.Reading() || x != nil && !p.Set.ContainsSet(x.Ended) {
 		c.Snapshot = x
 	}
@@ -199,12 +213,14 @@ func (s *saver) markingChanged() bool {
 	return s.marking != nil && (s.uncertain || s.marking.Changed())
 }
 
+// isAcked reports whether Kafka has acknowledged all records of the tracker entry seq.
 func (s *saver) isAcked(seq uint64) bool {
+	// Ask the tracker first, because held counts a record before the tracker advances past it.
 	_, inFlight := s.progress.tracker.Lookup(seq)
-	return !inFlight && s.held.Passed(seq) // in this order: the ledger has a record before the tracker passes it
+	return !inFlight && s.held.Passed(seq)
 }
 
-// recordOutcome records the outcome of saving c, and returns err. c must not change afterwards.
+// recordOutcome records the result err of saving c, and returns err. c must not change afterwards.
 func (s *saver) recordOutcome(ctx context.Context, p checkpoint.Position, c *checkpoint.Checkpoint, err error) error {
 	s.uncertain = err != nil
 	if err != nil && errors.Is(ctx.Err(), context.Canceled) {
@@ -222,6 +238,7 @@ func (s *saver) recordOutcome(ctx context.Context, p checkpoint.Position, c *che
 	if s.failures > 0 {
 		s.log.Info("checkpoint saved again", "failures", s.failures)
 	}
+
 	s.dirty = false
 	s.failures = 0
 	s.lastWrite = time.Now()
@@ -231,6 +248,7 @@ func (s *saver) recordOutcome(ctx context.Context, p checkpoint.Position, c *che
 	s.paused = c.Paused
 	s.audit = c.Audit
 	s.trickle.bytes = len(c.Columns) + len(c.Marking) + len(c.Audit)
+
 	s.history.last.Store(c) // before the audit can pass the position
 	s.saved.update(func() {
 		s.saved.set = p.Set
@@ -241,6 +259,8 @@ func (s *saver) recordOutcome(ctx context.Context, p checkpoint.Position, c *che
 		s.saved.pos = c.BinlogPosition
 		s.saved.server = c.SourceUUID
 	})
+
+	// Only now may the marker mark or delete the rows before the position.
 	if s.marking != nil {
 		s.marking.Stored(p.Set)
 	}
@@ -277,8 +297,8 @@ func savedByOther(c *checkpoint.Checkpoint, token uint64, instance string) bool 
 	return c.FencingToken > token || c.FencingToken == token && c.Instance != instance
 }
 
-// saveBeforeStop prepares the store for the next start, after a clean stop with nothing in flight. It stores the transactions
-// of the relay's own saves, and restores a checkpoint that was deleted while the relay was idle.
+// saveBeforeStop prepares the store for the next start, after a clean stop with nothing in flight. It stores the
+// changes that were not worth a save of their own, and restores a checkpoint that was deleted while the relay was idle.
 func (s *saver) saveBeforeStop() {
 	ctx, cancel := context.WithTimeout(context.Background(), settleTimeout)
 	defer cancel()
@@ -288,6 +308,7 @@ func (s *saver) saveBeforeStop() {
 	if last := s.history.last.Load(); last != nil { // while the relay runs, the open codes alone are not worth a save
 		s.dirty = s.dirty || !slices.Equal(last.OpenCodes, s.history.openCodes.list())
 	}
+
 	if err == nil && s.dirty {
 		ctx, cancel := context.WithTimeout(context.Background(), s.opts.DrainTimeout)
 		defer cancel()
@@ -354,13 +375,15 @@ func (s *savedState) place() binlog.Place {
 const (
 	// trickleRecords is how many published records make the next save due.
 	trickleRecords = 20
-	// A large checkpoint needs more: one for each trickleBytes.
+	// trickleBytes raises that number for a large checkpoint, to one record for every trickleBytes of its size.
 	trickleBytes = 250
 	// trickleEnd is for how many intervals the position must stand still to end a trickle.
 	trickleEnd = 3
 )
 
-// trickle recognizes a position that keeps moving while few records are published. Saves are worth little then.
+// trickle recognizes a position that keeps moving while few records are published, as on a server that is busy with
+// other tables. A save is then worth little, because a crash would cause few duplicates. saver.mu guards all but
+// unsaved.
 type trickle struct {
 	unsaved       atomic.Int64 // records that were acknowledged since the last save began
 	bytes         int          // of the last save, in the parts that grow with the number of tables
@@ -368,7 +391,7 @@ type trickle struct {
 	idleIntervals int          // intervals for which it has not moved
 }
 
-// continues is called once per interval, with the position's generation.
+// continues reports whether the trickle goes on. It must be called once per interval, with the position's generation.
 func (t *trickle) continues(generation uint64) bool {
 	t.idleIntervals++
 	if generation != t.generation {

@@ -18,11 +18,12 @@ import (
 )
 
 const (
-	// markingPoll is how often a pump that waits for marking looks again.
+	// markingPoll is how often a pump that waits for the marker checks again.
 	markingPoll = 10 * time.Millisecond
 	// markingGrace is how long a stop waits for marking. The next session does the rest.
 	markingGrace = time.Second
-	// maxLagForDelete is how far the relay may be behind before a delayed delete waits: it may have yet to read a TRUNCATE.
+	// maxLagForDelete is how far the relay may be behind before a delayed delete waits. A relay that is behind may not
+	// have read a TRUNCATE yet, after which new rows can reuse the ids.
 	maxLagForDelete = time.Minute
 )
 
@@ -31,7 +32,7 @@ type marking struct {
 	*afterpublish.Marker
 
 	session *session
-	server  *binlog.Server // of the connection that the marker knows
+	server  *binlog.Server // the server that the marker was last told of
 }
 
 // attachMarking attaches the retention and the marker of after_publish. It completes o and keeps it.
@@ -40,6 +41,7 @@ func (s *session) attachMarking(o *afterpublish.Options, c *checkpoint.Checkpoin
 		o.Earlier = o.ReadHistory(c)
 	}
 	o.Process = s.cleanupFacts
+
 	cleaner := afterpublish.NewRetentionCleaner(o)
 	if cleaner.HasWork() {
 		s.cleanups = append(s.cleanups, cleaner)
@@ -57,6 +59,7 @@ func (s *session) attachMarking(o *afterpublish.Options, c *checkpoint.Checkpoin
 			stats.warn(retentionWaits)
 		}
 	})
+
 	if o.OpenReader == nil { // a poller marks its rows itself
 		return nil
 	}
@@ -71,6 +74,7 @@ func (s *session) attachMarking(o *afterpublish.Options, c *checkpoint.Checkpoin
 	}
 	o.CatchUps = s.saver.rules.Renames().CatchUps(allCatchUps)
 	o.Renames = sessionRenames{s}
+
 	marker, err := afterpublish.New(o, c)
 	m := &marking{Marker: marker, session: s}
 	s.tasks = append(s.tasks, func(ctx context.Context) { marker.Run(ctx, s.mayMark) })
@@ -85,6 +89,7 @@ func (s *session) attachMarking(o *afterpublish.Options, c *checkpoint.Checkpoin
 	return err
 }
 
+// mayMark reports whether the session may change the outbox tables: it holds the lease, and is not paused.
 func (s *session) mayMark() bool { return s.allowed() && s.pause.pausedSince().IsZero() }
 
 // isNearBinlogEnd reports whether the relay has ended its snapshot, and has read the binlog up to a short while ago.
@@ -147,7 +152,7 @@ func (m *marking) amend(stats *SinkStats) {
 }
 
 func (m *marking) beforeTransaction(ctx context.Context, from Source, tx *binlog.Transaction) error {
-	if m.server == nil { // the session's first step
+	if m.server == nil { // this is the session's first transaction
 		start := m.session.tracker.Position().Set
 		columns, err := from.Columns(start)
 		if err != nil {
@@ -165,6 +170,7 @@ func (m *marking) beforeTransaction(ctx context.Context, from Source, tx *binlog
 		m.server = server
 		m.Connected(from.Status().Login, gtid.Minus(server.Purged, m.session.tracker.Position().Set))
 	}
+
 	if !tx.HasRows {
 		return nil
 	}
@@ -198,6 +204,9 @@ func (m *marking) await(ctx context.Context, full func() bool) error {
 // same moment, or the marker would take new transactions with these GTIDs for published ones.
 func (m *marking) forget(ctx context.Context, lost *gtid.Set) error {
 	s := m.session
+
+	// Wait until nothing is in flight, and then exclude commits and saves, so that no checkpoint has only half of the
+	// change.
 	if err := s.progress.waitRoom(ctx, 1, s.sink); err != nil {
 		return err
 	}

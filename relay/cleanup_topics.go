@@ -25,7 +25,8 @@ type cleanupPart interface {
 	Measurement() problem.Measurement
 }
 
-// retireTopics forgets the written topics that no rule has named since the oldest row that waits, until ctx ends.
+// retireTopics removes a topic from the list of written topics once the rules have not named it since the oldest row
+// that the cleanup may still delete. It runs until ctx ends.
 func (s *session) retireTopics(ctx context.Context, eras []cleanup.RulePeriod) {
 	retirement, topics := cleanup.NewRetiredTopicFinder(eras), s.opts.Wiring.Topics
 

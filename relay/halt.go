@@ -29,9 +29,9 @@ type HaltError struct {
 	atStart      bool           // no session is running
 	retrying     bool           // the relay checks periodically whether the cause is gone
 	command      string         // ends the halt
-	remedy       *problem.Steps // with the flags of the run in its commands; nil until the halt is set
+	remedy       *problem.Steps // with the relay's flags in its commands; nil until the halt is set
 	noDeadLetter bool           // the dead-letter topic does not exist
-	relay        *Relay         // which waits in this halt; nil if it exits
+	relay        *Relay         // the relay that waits in this halt; nil if the relay exits
 	extendedLoss *loss.Loss     // replaces the Unread of the source's error; see Relay.extendHaltLoss
 }
 
@@ -123,7 +123,7 @@ func (h *HaltError) unread() *loss.Loss {
 	return nil
 }
 
-// cause returns what happened and the steps that lose nothing, without the flags of the run.
+// cause returns what happened, and the steps that lose no rows. Their commands do not have the relay's flags yet.
 func (h *HaltError) cause() problem.Problem {
 	if p := h.Poison; p != nil {
 		found := problem.New(problem.PoisonRow, p.Error(), p.remedy()...)
@@ -140,6 +140,7 @@ func (h *HaltError) cause() problem.Problem {
 	if h.Source == nil {
 		return problem.New(problem.Halted, "the cause is unknown")
 	}
+
 	found := problem.From(problem.Halted, h.Source)
 	found.Reason = h.Reason()
 	var (
@@ -174,7 +175,7 @@ func (h *HaltError) cause() problem.Problem {
 	return found
 }
 
-// causeWithRemedy is cause, with the steps of remedyFor once the halt is set.
+// causeWithRemedy is like cause, but has the complete steps from remedyFor once the halt is set.
 func (h *HaltError) causeWithRemedy() problem.Problem {
 	p := h.cause()
 	if h.remedy != nil {
@@ -183,7 +184,8 @@ func (h *HaltError) causeWithRemedy() problem.Problem {
 	return p
 }
 
-// remedySteps returns the advice for a single line, in which nothing else warns of a restart.
+// remedySteps returns the advice for a one-line message. If a restart would lose waiting rows, the advice begins with
+// that warning, because such a message has no other problem beside it that could warn.
 func (h *HaltError) remedySteps() problem.Steps {
 	steps := h.causeWithRemedy().Steps
 	if h.relay != nil && errors.Is(h.relay.purgedRowsError(), errWaitingRowsPurged) {
@@ -217,7 +219,7 @@ func (h *HaltError) skipStep() problem.Step {
 	return problem.Run(plan.kind(), "to "+plan.effect+", run", h.command).Restarting()
 }
 
-// problem returns the halt for the list, with the flags of the run.
+// problem returns the halt as an entry for Status.Problems. Its commands have the relay's flags.
 func (h *HaltError) problem(since time.Time) problem.Problem {
 	p := h.causeWithRemedy()
 	p.Blocks, p.Since, p.Steps = true, since, slices.Clone(p.Steps)
@@ -355,6 +357,7 @@ type haltState struct {
 	opts  *Options
 	relay *Relay
 
+	// mu guards the fields below.
 	mu        sync.Mutex
 	current   *HaltError
 	since     time.Time
@@ -372,9 +375,12 @@ func (s *haltState) set(h *HaltError) {
 			_ = s.relay.CanRestart(context.Background())
 		}
 	}
+
 	h.command = s.opts.commandToResolve(h)
 	h.remedy, h.noDeadLetter = new(s.opts.remedyFor(h)), s.opts.missingTopic(context.Background(), h.Poison) != ""
 	now := h.status()
+
+	// h is complete, and must not change from here on, because other goroutines read it without the lock.
 	s.mu.Lock()
 	before := s.current
 	s.current = h
@@ -382,6 +388,7 @@ func (s *haltState) set(h *HaltError) {
 		s.since = time.Now().UTC()
 	}
 	s.mu.Unlock()
+
 	if before != nil && before.Reason() == now.Reason && before.command == now.Command {
 		return
 	}

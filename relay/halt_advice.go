@@ -14,7 +14,7 @@ import (
 	"outbox-relay/router"
 )
 
-// topicTimeout bounds the question whether the dead-letter topic exists.
+// topicTimeout limits each query about the dead-letter topic.
 const topicTimeout = 3 * time.Second
 
 // remedy returns the change that publishes the row.
@@ -83,8 +83,8 @@ func topicRemedy(p *Poison) string {
 		"and reload"
 }
 
-// remedyFor returns the remedy of h with this run's flags. Where rows cannot come from the binlog, it adds the way to
-// publish them from their tables.
+// remedyFor returns the remedy of h, with the relay's flags in its commands. If the rows cannot be read from the
+// binlog, it adds the step that publishes them from their tables.
 func (o *Options) remedyFor(h *HaltError) problem.Steps {
 	const (
 		repair     = ", to publish the missing rows that are still in the outbox tables, run"
@@ -130,8 +130,9 @@ func (p *Poison) rule() int {
 	return int(router.NoRule)
 }
 
-// checkDeadLetter refuses to send a row to a topic that cannot take it, which would stall the relay. warning continues
-// the outcome of the skip, if the dead letter could not be read. It may block for the network.
+// checkDeadLetter returns an error if the dead-letter topic cannot take the row, which would stall the relay. If the
+// relay could write the dead letter but not read it, warning has a text to append to the result of the skip. It may
+// block for the network.
 func (o *Options) checkDeadLetter(ctx context.Context, p *Poison) (warning string, _ error) {
 	var grants problem.Steps
 	var unwritable bool

@@ -33,7 +33,7 @@ func (r *Relay) Retry(ctx context.Context, position string) (string, error) {
 	return "trying " + quote.Terminal(position) + " again", nil
 }
 
-// requestRetry ends the halted session as a skip does. Without a permit, its plan leaves nothing out.
+// requestRetry ends the halted session in the same way as a skip. Without a permit, its plan discards nothing.
 func (s *haltState) requestRetry(position string, permit *poisonrows.Permit) (*skipRequest, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

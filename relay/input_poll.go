@@ -17,11 +17,12 @@ type pollInput struct {
 	*pendingrows.Poller
 
 	pump       *pump
-	holding    *holdingSink       // may be nil
-	lastReport *hold.Report       // what the poller was last told
+	holding    *holdingSink       // nil unless stalled topics are isolated
+	lastReport *hold.Report       // the stalls that the poller was last told to avoid
 	claim      *pendingrows.Claim // of the current row
 
-	mu       sync.Mutex                    // the sink's goroutines report outcomes too
+	// mu guards claims and failures, because the sink's goroutines report outcomes too.
+	mu       sync.Mutex
 	claims   map[uint64]*pendingrows.Claim // by sequence number
 	failures map[string]string             // by position: why a row is being skipped or dead-lettered
 }
@@ -36,6 +37,7 @@ func (s *session) openPolling() error {
 	if err != nil {
 		return err
 	}
+
 	in := &pollInput{pump: s.pump, Poller: poller, claims: map[uint64]*pendingrows.Claim{}, failures: map[string]string{}}
 	s.input = in
 	s.onAck = in.acked
@@ -48,8 +50,8 @@ func (s *session) openPolling() error {
 	return nil
 }
 
-// avoidStalled makes the poller leave the rows pending that would be held. Those that it has claimed wait in the
-// holding, so their order does not depend on when it learns of a change.
+// avoidStalled tells the poller to leave the rows of stalled topics pending in their tables. Rows that the poller has
+// already claimed wait in the holdingSink, so their order does not depend on when the poller learns of a change.
 func (in *pollInput) avoidStalled() {
 	if in.holding == nil {
 		return
@@ -68,7 +70,8 @@ func (in *pollInput) avoidStalled() {
 // maxHeldClaims is about how many claimed rows wait for stalled topics. Each takes memory, and its lease is renewed.
 const maxHeldClaims = 10_000
 
-// returnHeldRows leaves the waiting rows to their tables once there are too many. A new scan finds them in order.
+// returnHeldRows gives the held rows back to the poller once there are too many. They stay pending in their tables,
+// where a later scan finds them in order.
 func (in *pollInput) returnHeldRows(ctx context.Context) error {
 	if in.holding == nil || in.holding.report.Load().Spooled <= maxHeldClaims {
 		return nil
@@ -77,18 +80,20 @@ func (in *pollInput) returnHeldRows(ctx context.Context) error {
 	if len(seqs) == 0 {
 		return err
 	}
+
 	claims := make([]*pendingrows.Claim, len(seqs))
 	for i, seq := range seqs {
 		claims[i], _ = in.takeClaim(hold.ID(seq))
 	}
 	in.Return(ctx, claims)
 	in.pump.progress.wakeIfAdvanced(in.pump.tracker.Acked(in.holding.ackHeldRecords(seqs)))
+
 	in.lastReport = in.holding.report.Load()
 	in.Avoid(in.lastReport.Holds)
 	return nil
 }
 
-// renumberHeld follows a row that has begun to wait for a stalled topic.
+// renumberHeld files a row's claim under the new sequence number that its record gets when it is held.
 func (in *pollInput) renumberHeld(from, to uint64) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -136,12 +141,15 @@ func (in *pollInput) nextBatch(read, enqueue context.Context) error {
 	caughtUpAt, caughtUp := in.CaughtUp()
 	now := time.Now().UnixMicro()
 	p.progress.polledAt.Store(now)
+
 	for _, row := range rows {
 		seq := p.tracker.BeginRows(min(row.Claim.Since.UnixMicro(), caughtUpAt.UnixMicro()))
 		in.claim, p.row, p.from = row.Claim, row.Row, origin{seq: seq, name: row.Claim.Position}
+		// Register the claim first, because the acknowledgement can arrive before publishRow returns.
 		in.mu.Lock()
 		in.claims[seq] = row.Claim
 		in.mu.Unlock()
+
 		if enqueued, err := p.publishRow(enqueue, now); err != nil {
 			return err
 		} else if !enqueued {
@@ -150,17 +158,20 @@ func (in *pollInput) nextBatch(read, enqueue context.Context) error {
 		p.closeOrigin(noCursor)
 		p.metrics.lastCommit.Store(now)
 	}
-	p.row.Cells = nil // it may be large
+
+	p.row.Cells = nil // do not keep a large row in memory until the next poll
 	p.sink.Flush()
 	p.progress.caughtUpAt.Store(caughtUpAt.UnixMicro())
 	p.progress.tableWaits.Store(max(in.WaitingSince().UnixMicro(), 0))
-	// Every row that was waiting has been claimed.
+
+	// A skip of a topic is complete once a scan has claimed every row that was waiting, and those rows are marked.
 	if skip := p.decider.skips.pollRequest; skip.isPending() && in.Passed() {
 		if err := in.Settled(read); err != nil {
 			return err
 		}
 		skip.finish(nil)
 	}
+
 	if !caughtUp {
 		return nil
 	}
@@ -175,9 +186,9 @@ func (in *pollInput) nextBatch(read, enqueue context.Context) error {
 	return nil
 }
 
-// recordFailure implements poisonHandler.failed.
+// recordFailure implements poisonHandler.onFailed. It keeps a row's first failure until the row's claim is settled.
 func (in *pollInput) recordFailure(position, reason, message string) {
-	if reason == reasonParked { // equal messages are marked together
+	if reason == reasonParked { // rows with the same message can be marked together
 		message = reason
 	}
 	in.mu.Lock()
@@ -196,7 +207,7 @@ func (in *pollInput) acked(seqs []uint64) {
 	}
 }
 
-// settleDropped settles a row that the sink never had.
+// settleDropped settles a row that the sink never took. The row is marked as failed if it was discarded.
 func (in *pollInput) settleDropped(seq uint64) {
 	if claim, failure := in.takeClaim(seq); failure != "" {
 		in.Settle(claim, failure)
@@ -205,6 +216,7 @@ func (in *pollInput) settleDropped(seq uint64) {
 	}
 }
 
+// takeClaim removes a row's claim and its failure, if it has one, and returns both.
 func (in *pollInput) takeClaim(seq uint64) (claim *pendingrows.Claim, failure string) {
 	in.mu.Lock()
 	defer in.mu.Unlock()

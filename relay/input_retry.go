@@ -11,7 +11,8 @@ import (
 
 const msgLoginFails = "cannot log in to the source; retrying"
 
-// sourceRetry keeps an input trying while its server can recover without an operator. The pump's goroutine uses it.
+// sourceRetry makes an input try again while its server can recover without an operator. Only the pump's goroutine uses
+// it.
 type sourceRetry struct {
 	opts        *Options
 	log         *slog.Logger
@@ -23,7 +24,11 @@ type sourceRetry struct {
 	failedLogins int
 }
 
-// await handles an error of Next. If the server's state causes it, it shows the halt, waits and returns nil.
+// await handles an error from reading the source. If the error may go away, await waits and returns nil, so that the
+// input reads again. A halt is shown meanwhile. Otherwise it returns the cause that ends the session.
+//
+// Reading again in the same session is deliberate: a new session would drop the records in flight, whose rows the
+// source may no longer have.
 func (r *sourceRetry) await(ctx context.Context, err error) error {
 	if r.established && loginFailed(err) {
 		return r.awaitLogin(ctx, err)
@@ -53,6 +58,7 @@ func (r *sourceRetry) recovered() {
 	}
 }
 
+// loginFailed reports whether err is a failure to connect or log in, other than one that halts the relay.
 func loginFailed(err error) bool {
 	return errors.As(err, new(*binlog.ConnectError)) && !errors.As(err, new(*binlog.SourceError))
 }
@@ -75,6 +81,7 @@ func (o *Options) classify(err error) error {
 	var s *binlog.SourceError
 	switch {
 	case errors.As(err, &s) && s.Reason == binlog.ReasonPurged && o.SnapshotGap && s.Missing != nil && !s.Unconfirmed:
+		// With on_gap: snapshot, the next session replaces the purged transactions with a snapshot.
 		return &restart{cause: err, purged: s}
 	case s != nil:
 		return &HaltError{Source: err}

@@ -24,7 +24,9 @@ import (
 	"outbox-relay/snapshot"
 )
 
-// snapshotInput reads the batches of a RowSource. Each is one tracker entry, which carries the cursor after it.
+// snapshotInput reads the existing rows of the tables from a RowSource. Each batch is one tracker entry, which carries
+// the cursor after the batch. The checkpoint's position does not move meanwhile, so the binlog is afterwards read from
+// where the snapshot started.
 type snapshotInput struct {
 	RowSource
 
@@ -44,6 +46,7 @@ func (s *session) openSnapshot(start checkpoint.Position, successor *binlogInput
 	if micros := s.saved.place().Micros; micros != 0 {
 		in.positionTime = time.UnixMicro(micros)
 	}
+
 	if s.opts.OpenRows != nil {
 		in.RowSource, err = s.opts.OpenRows(start.Snapshot, start.Set, s.sink.Flush)
 	} else {
@@ -51,6 +54,7 @@ func (s *session) openSnapshot(start checkpoint.Position, successor *binlogInput
 		source.reader, err = s.opts.OpenSnapshot(start.Snapshot, start.Set, s.sink.Flush)
 		in.RowSource = source
 	}
+
 	if err == nil {
 		s.snapshot = in
 		s.progress.inSnapshot.Store(true)
@@ -69,7 +73,8 @@ func (in *snapshotInput) run(ctxs inputContexts) (err error) {
 func (in *snapshotInput) nextBatch(read, enqueue context.Context) error {
 	p := in.pump
 	if in.follower != nil {
-		in.follower.beforeBatch(read) // Next must see the end of read, to disconnect
+		// If read ends during this wait, Next is called nevertheless, because that call disconnects.
+		in.follower.beforeBatch(read)
 	}
 	batch, err := in.Next(read)
 	if err != nil {
@@ -80,21 +85,25 @@ func (in *snapshotInput) nextBatch(read, enqueue context.Context) error {
 	if err := p.waitRoom(read); err != nil {
 		return err
 	}
+
+	// A batch can be resumed after any row, so after a halt its entry is closed with the rows before the halted row.
 	halt := in.publishRows(enqueue, batch)
 	if halt != nil && (!isHalt(halt) || p.from.rowsDone == 0) {
 		return halt
 	}
-	end, err := snapshotAfter(batch, p.from.rowsDone) // the rows before a halt count
+	end, err := snapshotAfter(batch, p.from.rowsDone)
 	if err != nil {
 		return err
 	}
 	p.closeOrigin(end)
-	if p.from.rowsDone == 0 { // it has found where the tables end, and no record will prompt a commit
+	if p.from.rowsDone == 0 { // an empty batch may have found where the tables end, and no record prompts a commit
 		async.Notify(in.saver.requested)
 	}
 	if halt != nil || !batch.CaughtUp() {
 		return halt
 	}
+
+	// That was the last batch, so hand over to the binlog input.
 	p.held.SnapshotEnds(p.from.seq)
 	in.awaitCommit(read)
 	p.log.Info("snapshot ends; reading the binlog from where the snapshot started",
@@ -125,13 +134,17 @@ func (in *snapshotInput) describeUnread(err error) {
 	}
 }
 
+// publishRows opens a tracker entry for a batch, and enqueues its rows. The caller closes the entry.
 func (in *snapshotInput) publishRows(ctx context.Context, batch RowBatch) error {
 	p := in.pump
 	now := time.Now().UnixMicro()
 	p.from = origin{seq: p.tracker.BeginRows(now), batch: batch}
 	if in.follower != nil {
-		p.from.onEnqueued = in.follower.SnapshotRowEnqueued // not after publish, when a commit may already have passed the row
+		// The follower must learn of a row under the committer's lock. After publishRow, a commit may already include
+		// the row.
+		p.from.onEnqueued = in.follower.SnapshotRowEnqueued
 	}
+
 	for ; ; p.from.rowsDone++ {
 		ok, err := batch.NextRow(&p.row)
 		if err != nil {
@@ -141,6 +154,7 @@ func (in *snapshotInput) publishRows(ctx context.Context, batch RowBatch) error 
 			p.opts.Points.hit(PointStep)
 			return nil
 		}
+
 		p.from.name = batch.Position()
 		if in.follower != nil {
 			in.follower.StageSnapshotRow(p.from.seq, p.from.name, &p.row)
@@ -177,6 +191,7 @@ func (s *snapshotSource) Close() error          { return s.reader.Close() }
 type snapshotBatch struct {
 	step *snapshot.Step
 
+	// mu guards the fields below, because a commit calls Cursor while the pump calls NextRow.
 	mu      sync.Mutex
 	keys    []byte
 	offsets []int                // the key of row n, counted from 1, is keys[offsets[n-1]:offsets[n]]
@@ -268,11 +283,12 @@ func (o *overlap) countRow(id gtid.GTID, row *binlog.Row) {
 	o.counter.Inc()
 }
 
-// advance removes ranges that were read. It returns o, or nil once the overlap is over.
+// advance removes the ranges that were read. It returns o, or nil once the overlap is over. o may be nil.
 func (o *overlap) advance(ranges []gtid.Range) *overlap {
 	if o == nil {
 		return nil
 	}
+
 	gained := new(gtid.Set)
 	for _, r := range ranges {
 		gained.AddRange(r)
@@ -281,6 +297,7 @@ func (o *overlap) advance(ranges []gtid.Range) *overlap {
 	if !o.unread.IsEmpty() {
 		return o
 	}
+
 	if o.rows == 0 {
 		o.log.Info("binlog caught up with the end of the snapshot")
 		return nil
@@ -289,12 +306,14 @@ func (o *overlap) advance(ranges []gtid.Range) *overlap {
 	return nil
 }
 
-// afterSnapshot reports whether a row has a single integer key above the last one that the snapshot read.
+// afterSnapshot reports whether a row's key is above the last key that the snapshot read, so that the snapshot cannot
+// have published the row. It compares only keys of one integer column, and returns false for any other key.
 func afterSnapshot(t *checkpoint.SnapshotTable, row *binlog.Row) bool {
 	var until []string
 	if len(t.Key) != 1 || json.Unmarshal(t.Until, &until) != nil || len(until) != 1 {
 		return false
 	}
+
 	for i := range row.Table.Columns {
 		c := &row.Table.Columns[i]
 		if c.Name != t.Key[0] || row.Cells[i].State != event.CellValue {

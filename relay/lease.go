@@ -18,16 +18,17 @@ import (
 
 // Lease says whether this instance may act for the relay's name.
 type Lease interface {
-	// Run keeps the lease, or keeps trying to get it, until ctx ends. It returns early only with a permanent
-	// error, and only before the lease was held once.
+	// Run keeps the lease, or keeps trying to get it, until ctx ends. It returns early only with a permanent error, and
+	// only if the lease has never been held.
 	Run(ctx context.Context) error
-	// State is the present state. It is cheap: it is asked before every request to Kafka and every save.
+	// State returns the current state. It must be cheap, because it is called before every request to Kafka and every
+	// save.
 	State() LeaseState
-	// Changed is closed at the next change of state.
+	// Changed returns a channel that is closed at the next change of state.
 	Changed() <-chan struct{}
 }
 
-// LeaseState is a moment of a lease.
+// LeaseState is the state of a lease at one moment.
 type LeaseState = lease.State
 
 // LeaseOptions say where the lock of a relay is.
@@ -39,11 +40,14 @@ func NewMySQLLease(o LeaseOptions) Lease { return lease.New(o) }
 // firstSaveWait is how long a shared store may stay empty under another leader, as when a pair starts together.
 const firstSaveWait = 10 * time.Second
 
-// watchLeader records, while another instance holds the lease, that a takeover would not be a first start.
-// The lease reports such an instance only after waiting for it, which outlasts the lock of a process just killed.
+// watchLeader runs while another instance holds the lease. It records that a takeover would not be a first start, which
+// would apply source.start and could skip rows. It also finds out whether that instance saves to this standby's store.
+//
+// The lease reports another instance only after it has waited for the lock. That wait outlasts the lock of a process
+// that was just killed, so such a process is not mistaken for a leader.
 func (r *Relay) watchLeader(ctx context.Context) {
 	switch h := r.history; {
-	case h.last.Load() != nil:
+	case h.last.Load() != nil: // this process has a checkpoint already
 	case r.opts.PeekCheckpoint != nil:
 		if !r.opts.SharedStore { // the leader's first save cannot be observed
 			h.stoodBy.Store(true)
@@ -84,13 +88,14 @@ func (r *Relay) describeStandby(st *Status, lease LeaseState, list *problemColle
 
 	found := r.health.check.obstacle()
 	if cause, reason := r.whyNoPosition(); reason != "" && lease.Other && found.Cause != CauseName {
-		if !found.Misconfigured { // otherwise the check has the better steps, as when it has found that checkpoint
+		if !found.Misconfigured { // otherwise the check has better steps, for example if it has found the checkpoint
 			lacking := problem.New(problem.StandbyUnfit, lacksCheckpoint, sharingSteps...).Completed(r.opts.withFlags)
 			found.Problem = &lacking
 			found.Misconfigured = cause == CauseCheckpoint
 		}
 		found.Cause, found.Reason = cause, reason
 	}
+
 	st.Misconfigured = found.Misconfigured
 	if st.Reason == "" {
 		st.Cause, st.Reason = found.Cause, found.Reason
@@ -144,7 +149,7 @@ func (r *Relay) hasCheckpoint(ctx context.Context) bool {
 	return r.opts.PeekCheckpoint == nil || r.opts.PeekCheckpoint(ctx) == nil
 }
 
-// whyNoPosition returns why a standby has no position to take over from, if so.
+// whyNoPosition returns why a standby has no position to take over from, or empty strings if it has one.
 func (r *Relay) whyNoPosition() (Cause, string) {
 	switch h := r.history; {
 	case r.opts.PeekCheckpoint == nil, h.sawCheckpoint.Load(), h.last.Load() != nil:
@@ -165,13 +170,15 @@ func (r *Relay) watchTables(ctx context.Context) {
 		if r.history.sawOtherLeader.Load() && !r.active() {
 			began := time.Now()
 			tables, err := r.opts.PeekTables(ctx)
+			// Reading a long checkpoint topic is slow, so wait 20 times as long as the read took.
 			wait = max(r.opts.Heartbeat, 20*time.Since(began))
-			if err != nil { // a checkpoint topic can be long
+			if err != nil {
 				wait = min(wait, time.Minute)
 				continue
 			}
 			unwatched = r.opts.unwatched(tables)
 		}
+
 		r.mu.Lock()
 		changed := !slices.Equal(unwatched, r.unwatched)
 		r.unwatched = unwatched

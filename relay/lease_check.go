@@ -24,13 +24,14 @@ const (
 	maxCheckRetry = 6
 )
 
-// takeoverCheck keeps the result of Options.Check. Only obstacle is safe for concurrent use.
+// takeoverCheck runs Options.Check, which finds out whether a standby could publish with its configuration, and keeps
+// the result. Only obstacle is safe for concurrent use. The health monitor's goroutine calls the other methods.
 type takeoverCheck struct {
 	opts  *Options
 	found atomic.Pointer[Obstacle] // nil until a check has ended
 
-	due      time.Time
-	failures int
+	due      time.Time // when the next check runs
+	failures int       // the checks in a row that have found an obstacle
 }
 
 // obstacle returns what the last check found.
@@ -49,12 +50,14 @@ func (c *takeoverCheck) refresh(ctx context.Context) {
 	if c.opts.Check == nil || time.Now().Before(c.due) {
 		return
 	}
+
 	bounded, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
 	found := c.opts.Check(bounded)
 	if ctx.Err() != nil {
 		return
 	}
+
 	before := c.obstacle()
 	c.found.Store(&found)
 	if found.Reason == "" {
@@ -65,6 +68,7 @@ func (c *takeoverCheck) refresh(ctx context.Context) {
 		c.due = time.Now().Add(c.opts.CheckInterval)
 		return
 	}
+
 	if found.Cause != before.Cause || found.Misconfigured != before.Misconfigured {
 		c.opts.Logger.Warn("this standby could not publish after a takeover", "reason", found.Reason)
 	}
@@ -75,7 +79,8 @@ func (c *takeoverCheck) refresh(ctx context.Context) {
 // expire makes the next check due.
 func (c *takeoverCheck) expire() { c.due = time.Time{} }
 
-// tookOver forgets the result, unless it may become a reason to yield.
+// tookOver is called while this instance holds the lease. It forgets the result, except for a misconfiguration, which
+// may become a reason to yield.
 func (c *takeoverCheck) tookOver() {
 	c.expire()
 	if !c.obstacle().Misconfigured {

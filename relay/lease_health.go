@@ -18,16 +18,18 @@ type standbyRegistry interface {
 	Offered(ctx context.Context) bool
 }
 
-// healthMonitor runs Options.Probe and Options.Check. A standby that passes them offers to take over. An active
-// instance that cannot publish yields only if it fails what such a standby passes, so an outage of both moves nothing.
+// healthMonitor runs Options.Probe and Options.Check. A standby that passes both offers to take over. An active
+// instance that cannot publish yields only if it fails a test that such a standby passes. An outage that affects both
+// instances therefore does not move the lease.
 type healthMonitor struct {
 	relay    *Relay
-	registry standbyRegistry // nil if the lease is none
+	registry standbyRegistry // nil if the lease does not implement it
 	wake     chan struct{}   // signalled when the relay's waitReason changes
 	check    takeoverCheck
 
 	passedAt time.Time // when a probe as a standby last succeeded; used by run only
 
+	// mu guards the two fields below, which Status reads.
 	mu           sync.Mutex
 	err          error     // of the last probe as a standby; cleared once the instance works
 	failingSince time.Time // when the first of the consecutive failed probes began, or zero
@@ -82,6 +84,7 @@ func (m *healthMonitor) run(ctx context.Context, yield func()) {
 			interval /= looksPerHeartbeat // a takeover should not wait for the next heartbeat
 		}
 
+		// One failed test may be a brief fault, so only several in a row lead to a yield.
 		err := m.reasonToYield(ctx, lease)
 		if strikes = append(strikes, began); err == nil {
 			strikes = nil
@@ -125,6 +128,7 @@ func (m *healthMonitor) testAsStandby(ctx context.Context, offer *offering, wait
 	}
 
 	passed := m.recordProbe(ctx, err)
+	// The outage that has just ended may have caused the check's obstacle, so repeat the check at once.
 	if passed && failedBefore && m.check.obstacle().Reason != "" {
 		m.check.expire()
 	}
@@ -150,16 +154,18 @@ func (m *healthMonitor) isOffered(ctx context.Context) bool {
 	return m.registry != nil && m.registry.Offered(ctx)
 }
 
-// reasonToYield returns an error if this instance is the leader and cannot publish while a standby can. A
-// standby cannot publish rows whose binlog is purged.
+// reasonToYield returns an error if this instance is the leader and cannot publish, while a standby offers to take
+// over.
 func (m *healthMonitor) reasonToYield(ctx context.Context, lease LeaseState) error {
 	if !lease.Held {
 		return nil
 	}
+
 	m.check.tookOver()
 	if m.probeFailure() != nil { // it took over while unhealthy
 		m.recordProbe(ctx, m.probe(ctx))
 	}
+
 	if !m.isBlocked() || !m.isOffered(ctx) {
 		return nil
 	}
@@ -168,7 +174,9 @@ func (m *healthMonitor) reasonToYield(ctx context.Context, lease LeaseState) err
 	}
 
 	err := m.probe(ctx)
-	if err == nil && m.check.obstacle().Misconfigured && m.relay.purgedRowsError() == nil { // as a standby
+	// An instance that was misconfigured as a standby yields if it still is. The exception is that it has the only copy
+	// of waiting rows, whose binlog the standby could not read.
+	if err == nil && m.check.obstacle().Misconfigured && m.relay.purgedRowsError() == nil {
 		m.check.refresh(ctx)
 		if found := m.check.obstacle(); found.Misconfigured {
 			err = errors.New(found.Reason)
@@ -187,6 +195,7 @@ func (m *healthMonitor) confirmYield(ctx context.Context, firstStrike time.Time)
 	return m.relay.CanRestart(ctx) == nil && m.isOffered(ctx) && m.isBlocked()
 }
 
+// probe runs Options.Probe. It updates failingSince, but leaves the result to recordProbe.
 func (m *healthMonitor) probe(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
@@ -210,7 +219,8 @@ func (m *healthMonitor) failureBegan() time.Time {
 	return m.failingSince
 }
 
-// recordProbe keeps the result of a probe that ctx did not cut short, and reports whether it succeeded.
+// recordProbe keeps the result of a probe, unless the end of ctx has cut the probe short. It reports whether err is
+// nil.
 func (m *healthMonitor) recordProbe(ctx context.Context, err error) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -190,14 +190,15 @@ func (o *Options) exitsOn(h *HaltError) bool {
 	// Only this process knows that it is not a first start. A restart would apply source.start and skip rows.
 	lost, ok := errors.AsType[*lostCheckpoint](h.Source)
 	mustStay := ok && (lost.last != nil || lost.stoodBy)
-	// The address that is down may still have what this server lacks.
+
+	// Another of the source's addresses is down, and may still have the transactions that this server is missing.
 	if source, ok := errors.AsType[*binlog.SourceError](h.Source); ok && source.Unconfirmed {
 		mustStay = true
 	}
 	return o.UntilCaughtUp || o.ExitOnHalt && !mustStay
 }
 
-// withFlags returns one whole command with the flags of the run.
+// withFlags returns a complete command with the flags with which the relay was started, such as --config.
 func (o *Options) withFlags(command string) string {
 	if o.CompleteAdvice == nil || command == "" {
 		return command

@@ -23,14 +23,7 @@ import (
 // topic.
 //
 // The pump, the sink and the release of held rows all call poisonHandler.apply, so a row is treated the same wherever
-// it was rejected. A Poison has one of these origins:
-//   - The router rejected the row. Err is a *router.Poison, the router's own error type. The record has only what could
-//     be built: a part that failed is null or omitted, and the topic is empty unless it is valid.
-//   - The schema encoder rejected the record. Err is a *router.Poison too, with ReasonSchemaMismatch.
-//   - The sink or Kafka rejected the record. Err is the sink's error, such as a sinkRejection.
-//   - The operator skipped the row's topic (reasonTopicSkipped). Err is a topicSkippedError, which wraps a
-//     *router.Poison although the router has accepted the row.
-//   - The record's key is parked (reasonParked). The record itself is valid.
+// it was rejected.
 
 // Poison describes a record that can never be published.
 type Poison struct {
@@ -41,8 +34,15 @@ type Poison struct {
 	Position string // GTID#n, where n is the row's number in its transaction
 	Topic    string
 	Size     int64 // the size of the whole row in bytes, if it was too large to keep in memory; otherwise 0
-	Err      error
-	Hint     string // advice that loses no rows; if empty, advice is derived from Reason and Err
+	// Err is the cause, whose type shows where the Poison comes from:
+	//  - A *router.Poison, if the router rejected the row. The record then has only what could be built: a part that
+	//    failed is null or omitted, and the topic is empty unless it is valid.
+	//  - A *router.Poison with ReasonSchemaMismatch, if the schema encoder rejected the record.
+	//  - The sink's error, such as a sinkRejection, if the sink or Kafka rejected the record.
+	//  - A topicSkippedError, if the operator skipped the row's topic. It wraps a *router.Poison, although the router has
+	//    accepted the row.
+	Err  error
+	Hint string // advice that loses no rows; if empty, advice is derived from Reason and Err
 
 	hintSteps problem.HintSteps // the steps from which Advise wrote Hint
 	// rowName identifies a row that has no ID by its primary key. It is unset if Kafka rejected the record, because the
@@ -298,9 +298,7 @@ func (h *poisonHandler) takeCorrected(poison *Poison) (found bool) {
 // reportFailure reports a failed row to onReproducibleFailure if possible, and otherwise to onFailed.
 func (h *poisonHandler) reportFailure(poison *Poison) {
 	failed := h.onFailed
-	// isReproducible is true if the router has rejected the row, or a skip of its topic covers it. It is false for a rejection by
-	// Kafka or by the schema, which routing the row again would not reveal. isPredictableFromBinlog accepts those of the
-	// schema and Kafka's size limit too, because fix also checks schemas and sizes.
+	// Routing the row again would not reveal a rejection by Kafka or by the schema, so the marker must remember those.
 	if h.onReproducibleFailure != nil && poison.isReproducible() {
 		failed = h.onReproducibleFailure
 	}

@@ -10,20 +10,12 @@ import (
 )
 
 // A dead letter is a poison row's record with extra dead-letter-* headers, which say why the record failed and where it
-// was meant to go. poison_deadletter.go writes those headers. This file reads them, and restores the original record so
-// that "outbox-relay redrive" can publish it.
+// was meant to go. poison_deadletter.go declares and writes those headers. This file reads them, and restores the
+// original record so that "outbox-relay redrive" can publish it.
 //
 // A dead letter may be incomplete, in two ways: the router could not build a part of the record, or the dead-letter
 // topic rejected the dead letter and the relay removed its value. Redrive refuses an incomplete dead letter, because
 // consumers would get a wrong event. Such a row can be published only from its table.
-//
-// Every dead letter has the headers for the reason, error, topic, table, size and hash, and one of two headers for the
-// row's position. That is router.PositionHeader if the original record had it, and otherwise headerPosition. The
-// following headers are present only if they are needed:
-//   - headerTimestamp, if Kafka rejected the record's timestamp. The dead letter itself then has a newer timestamp.
-//   - headerPartition and router.PartitionKeyHeader, if the record had an explicit partition or a partition key.
-//   - headerSubject and headerRule (the rule's index), if the value has not been encoded with its schema.
-//   - headerID, if the dead letter is incomplete and no header named id has the row's id.
 
 // DeadLetterInfo holds the values of a dead letter's headers.
 type DeadLetterInfo struct {

@@ -15,18 +15,15 @@ import (
 // Relay.Status reports what is wrong as one list of problems. Many components contribute to that list, and some advice
 // is safe only in view of the whole: for example, "restart" must not be suggested while a restart would lose rows. Each
 // call of Status therefore creates a problemCollector, which works in three phases:
-//  1. The components add their problems. The collector removes unsafe steps, and adds the relay's flags (such as
-//     --config) to each command with Options.withFlags. st.Warnings, the text field of earlier releases, gets some of the
-//     problems too.
-//  2. finish calls problem.List, which sorts the problems and gives them ids. List merges a problem into the problem
-//     that causes it, or that has the same remedy. The merged problem becomes a line in the other's Effects, and its
-//     rows are counted there.
-//  3. finish adds what depends on the merged list, such as the fix commands, which contain the ids.
+// 1. The components add their problems. The collector removes unsafe steps, and adds the relay's flags (such as
+//    --config) to each command. Status.Warnings, the text field of earlier releases, gets some of the problems too.
+// 2. finish calls problem.List, which sorts the problems and gives them ids. List merges a problem into the problem
+//    that causes it, or that has the same remedy. The merged problem becomes a line in the other's Effects, and its
+//    rows are counted there.
+// 3. finish adds what depends on the merged list, such as the fix commands, which contain the ids.
 //
-// During a stall (st.Stall != nil), addWaitingRows completes the problem of each topic before the merge, and
-// addStallEffects describes the totals after it.
-//
-// A step's Kind says what it does: Fix removes a cause, Publish gets rows into Kafka, and GiveUp discards rows.
+// During a stall, addWaitingRows completes the problem of each topic before the merge, and addStallEffects describes
+// the totals after it.
 
 // problemCollector collects the problems for one call of Relay.Status.
 type problemCollector struct {

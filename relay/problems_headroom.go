@@ -46,7 +46,7 @@ type headroomWatch struct {
 	held         *hold.Ledger        // has the held rows of stalled topics
 	sourceStatus func() binlog.Status
 
-	mu          sync.Mutex
+	mu          sync.Mutex   // guards the fields below
 	kept        binlog.Kept  // the result of the last successful query
 	keptIsKnown bool         // whether a query has succeeded in this session
 	login       binlog.Login // the address and credentials of the server that was connected last

@@ -90,10 +90,10 @@ func DescribeLoss(l loss.Loss, complete func(string) string) PossibleLoss {
 //
 // Loading a checkpoint replaces open (setLoaded). That undoes a dismissal that was not saved, but keeps unsaved losses.
 type lossState struct {
-	mu      sync.Mutex
-	open    loss.List // the current losses, which the next checkpoint will contain
-	stored  loss.List // the losses in the stored checkpoint; nil unless this instance is active
-	unsaved loss.List // the new losses that no checkpoint contains yet, which must survive the end of a session
+	mu      sync.Mutex // guards all three lists
+	open    loss.List  // the current losses, which the next checkpoint will contain
+	stored  loss.List  // the losses in the stored checkpoint; nil unless this instance is active
+	unsaved loss.List  // the new losses that no checkpoint contains yet, which must survive the end of a session
 }
 
 // add records l, which may be merged into an existing loss. If that gives the list a new id, add returns the new or
@@ -193,8 +193,8 @@ func (s *session) extendToUnauditedRows(l loss.Loss) loss.Loss {
 // extendHaltLoss applies extendToUnauditedRows to the loss that skipping the halt h would record. The id of a loss
 // depends on its time range, so the halt then shows the same range and id as the later loss.
 //
-// The result goes into h.extendedLoss, which h.unread returns from then on. The binlog reader's error in h is not modified,
-// because a retry may return the same error value, which the status may be reading through the previous halt.
+// The result goes into h.extendedLoss, which h.unread returns from then on. The binlog reader's error in h is not
+// modified, because a retry may return the same error value, which the status may be reading through the previous halt.
 func (r *Relay) extendHaltLoss(h *HaltError) {
 	// unread is the binlog reader's description of the rows that a skip may discard, or nil if there is none.
 	unread := h.unread()
@@ -329,8 +329,8 @@ type clusterWatch struct {
 	recordLoss     func(loss.Loss)
 	canRewind      bool // false in poll mode, which has no position to rewind
 
-	mu sync.Mutex
-	id string // the id of the cluster that was seen last
+	mu sync.Mutex // guards the fields below
+	id string     // the id of the cluster that was seen last
 	// positionTime is the commit time of the stored position or, if that is unknown, the time of the save. A rewind is
 	// measured from positionTime. The loss extends to savedAt, the time of the save, because the old cluster may also have
 	// rows from after the position: those of a snapshot, and those published while another topic was stalled.

@@ -20,9 +20,9 @@ const maxRuleWarnings = 20
 
 // ruleWarnings has the warnings about rules for the tables that a session has read. It is safe for concurrent use.
 type ruleWarnings struct {
-	mu         sync.Mutex
-	loggedOnly []string // the uncertain warnings, which are kept only so that they are not logged again
-	listed     []string // the certain warnings, which become problems because the rule may ignore every row
+	mu         sync.Mutex // guards both lists
+	loggedOnly []string   // the uncertain warnings, which are kept only so that they are not logged again
+	listed     []string   // the certain warnings, which become problems because the rule may ignore every row
 }
 
 // logNew records the router's warnings about a table, and logs the warnings that are new.

@@ -18,7 +18,7 @@ import (
 // These are the arguments of rulehistory.Renames.CatchUps.
 const unfinishedCatchUps, allCatchUps = false, true
 
-// noteRenames is SourceHooks.SchemaChanged.
+// noteRenames implements SourceHooks.SchemaChanged.
 func (s *session) noteRenames(change binlog.SchemaChange) {
 	s.reportRenamedStrays(change)
 	s.saver.rules.Note(change, s.opts.Tables, s.tracker.Position().Set)
@@ -58,9 +58,8 @@ func (r sessionRenames) Bind(rules *router.Router, t *event.Table) (*router.Bind
 	return r.session.saver.rules.Renames().Bind(rules, t)
 }
 
-// This file lists the tables that a rename has taken away from their rules, and that still get rows.
-
-// straysForSource returns the part of SourceHooks.Retired that notices their first rows.
+// straysForSource returns the part of SourceHooks.Retired that notices the first rows of strays. A "stray" is a table
+// that a rename has taken away from its rule, and that may still get rows.
 func (s *session) straysForSource() (tables []binlog.RetiredTable) {
 	rules := s.saver.rules
 	for _, t := range rules.Renames().Strays(s.opts.Tables) {
@@ -127,7 +126,7 @@ func (p polledStrays) Pending(table binlog.TableName, pending bool) {
 	p.session.saver.rules.NotePending(router.TableName(table), pending, time.Now())
 }
 
-// describeStrays adds one problem for all of them.
+// describeStrays adds one problem for all strays that have rows.
 func (s *session) describeStrays(found *problemCollector) {
 	if strays := s.strays(); len(strays) > 0 {
 		found.add(stored.OfUnwatchedRenames(strays, s.opts.Tables))

@@ -20,30 +20,16 @@ import (
 )
 
 // A halted relay publishes nothing until the cause is gone, or until an operator runs "outbox-relay skip POSITION".
-// This file implements that command. planSkip derives from the halt (a HaltError) what a skip would change in the
-// checkpoint. The halt's message is written from the same plan, so a skip does exactly what the operator was told.
-//
-// A skipRequest is one of three kinds:
-//   - An operator's skip discards rows, sends a poison row to its dead-letter topic (deadLetter), or only corrects the
-//     checkpoint.
-//   - A repair (plan.isRepair) is a skip from fix, which publishes the skipped rows from their table. It changes the
-//     checkpoint in the same way, but is logged differently.
-//   - A retry (plan.isRetry) skips nothing, and tries the halted row again. requestRetry creates it without planSkip,
-//     so its plan has no position. A retry may carry a permit, under which the relay can replace or discard poison
-//     rows.
-//
-// "Position" has two meanings here. A plan's position is the text that identifies the halt on the command line. The
-// checkpoint's position is its GTID set.
+// This file implements that command. planSkip derives from the halt what a skip would change in the checkpoint. The
+// halt's message is written from the same plan, so a skip does exactly what the operator was told.
 //
 // Every request goes through these steps, so that no row is discarded before the operator's decision is durable:
-//  1. Relay.Skip leaves a skipRequest in haltState, which holds the relay's current halt. haltState.skip is then set,
-//     and the channel haltState.requested is closed.
-//  2. The halted session sees the closed channel. It fills in the request's fields published and readBeforeHalt where
-//     they apply, and ends.
-//  3. loader.claim, which starts the next session, applies the request to the checkpoint and saves the checkpoint
-//     before anything is read. If that fails, the request stays pending for the next attempt.
-//  4. finishSkip clears haltState.skip, and Relay.Skip returns. The request fails if another instance has changed the
-//     checkpoint, or if this instance stops being active before the save.
+// 1. Relay.Skip leaves a skipRequest in haltState, which wakes the halted session.
+// 2. That session adds to the request what it has published and read, and ends.
+// 3. loader.claim, which starts the next session, applies the request to the checkpoint and saves the checkpoint
+//    before anything is read. If that fails, the request stays pending for the next attempt.
+// 4. finishSkip completes the request, and Relay.Skip returns. The request fails if another instance has changed the
+//    checkpoint, or if this instance stops being active before the save.
 
 // Skipper is a relay whose halts can be skipped. *Relay implements it.
 type Skipper interface {
@@ -103,7 +89,9 @@ const missingCheckpointPosition = "missing-checkpoint"
 
 // skipPlan describes how skipping a halt changes the checkpoint.
 type skipPlan struct {
-	position string // the argument that the operator must pass; empty if the halt cannot be skipped
+	// position identifies the halt on the command line, and is empty if the halt cannot be skipped. It is not the
+	// checkpoint's position, which is a GTID set.
+	position string
 	effect   string // a phrase for the operator that can follow "to", such as "discard only this row"
 
 	row                   *checkpoint.Skip // the single row to skip, or nil
@@ -269,7 +257,13 @@ func (o *Options) commandToResolve(h *HaltError) string {
 	return command
 }
 
-// skipRequest is a skip or a retry that has been accepted. It waits for the next session to store it.
+// skipRequest has been accepted, and waits for the next session to store it. It is one of three kinds:
+//   - An operator's skip discards rows, sends a poison row to its dead-letter topic (deadLetter), or only corrects the
+//     checkpoint.
+//   - A repair (plan.isRepair) is a skip from fix, which publishes the skipped rows from their table. It changes the
+//     checkpoint in the same way, but is logged differently.
+//   - A retry (plan.isRetry) tries the halted row again, and its plan has no position. It skips nothing, unless it
+//     carries a permit, under which the relay can replace or discard poison rows.
 type skipRequest struct {
 	halt       *HaltError
 	plan       skipPlan
@@ -409,8 +403,8 @@ func (s *haltState) requestSkip(position string, deadLetter, repair bool) (*skip
 	return s.setPendingSkipLocked(plan, deadLetter), nil
 }
 
-// setPendingSkipLocked creates the request for a plan, and wakes the halted session. The caller must have locked s.mu, and no
-// request may be pending, because s.requested stays closed until finishSkip replaces it.
+// setPendingSkipLocked creates the request for a plan, and wakes the halted session. No request may be pending, because
+// s.requested stays closed until finishSkip replaces it.
 func (s *haltState) setPendingSkipLocked(plan skipPlan, deadLetter bool) *skipRequest {
 	s.skip = &skipRequest{
 		halt: s.current, plan: plan, deadLetter: deadLetter, acceptedAt: time.Now(), done: make(chan struct{}),

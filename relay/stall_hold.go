@@ -20,20 +20,12 @@ import (
 //
 // A hold.Holder keeps one queue in the spool for each stalled partition. While a partition is stalled or its queue is
 // not empty, the partition's new records join the queue, so each key stays in order. To "release" a record is to move
-// it from the front of its queue to the sink. stalls.run starts the two goroutines that release records: runEncoder for
-// queues with records that have yet to be encoded with their schema, and runReleaser for all other queues.
+// it from the front of its queue to the sink. Two goroutines release records: runEncoder for queues with records that
+// have yet to be encoded with their schema, and runReleaser for all other queues.
 //
-// The pump, runReleaser and runEncoder all pass records to the real sink under holdingSink.mu. Only the pump may block
-// there, for stallCheckInterval at a time. The spool and the real sink copy each record, so the pump can reuse its own.
-//
-// Each record has a sequence number (seq), with which the sink acknowledges the record. The number first belongs to the
-// session's checkpoint.Tracker. When the hold.Ledger takes over a held record, the record gets a new number, and the
-// tracker treats the old number as acknowledged. A long stall therefore cannot fill the tracker. The Ledger keeps the
-// checkpoint before the record until Kafka acknowledges the new number.
-//
-// Releases stop for the rest of the session if the spool fails (spoolFailed), or if the relay halts at a poison row
-// that held records must not overtake (haltedAtPoison). After a halt at a poison row of a topic without held records,
-// releases continue. drain does not wait for held records after either kind of halt (hasPoisonHalt).
+// A held record gets a new sequence number from the hold.Ledger, and the tracker treats the old number as acknowledged.
+// A long stall therefore cannot fill the tracker. The Ledger keeps the checkpoint before the record until Kafka
+// acknowledges the new number.
 
 // Isolation holds the settings that let the relay publish other topics while some topics are stalled. The daemon builds
 // it from its configuration.
@@ -86,23 +78,21 @@ var (
 )
 
 // holdingSink is the Sink that the pump uses if Options.Isolation is set, unless delivery is exactly-once. It passes
-// each record to the embedded real sink, unless the record must wait in the spool. stalls.sink is a second view of that
-// real sink, which reports its stalled topics and hands back their records.
-//
-// holder has the records that are in the spool now. held is the Ledger, which also counts the released records until
-// Kafka acknowledges them.
+// each record to the embedded real sink, unless the record must wait in the spool. Both copy the record, so the pump
+// can reuse its own.
 type holdingSink struct {
 	Sink
 
 	stalls      *stalls         // the owner, which connects h to the session
-	held        *hold.Ledger    // counts the held records, and keeps the checkpoint before them
+	held        *hold.Ledger    // counts held and released records until Kafka acknowledges them
 	budget      *spool.Budget   // the disk space that held rows share with the binlog reader
 	canceledCtx context.Context // makes the real sink return at once, instead of blocking, when it is full
 
 	// mu guards holder, and every call of the real sink's Publish and Refuse. A new record therefore cannot overtake a
-	// record that is being moved between the spool and the sink.
+	// record that is being moved between the spool and the sink. Only the pump may block in the sink with mu held, and
+	// only for stallCheckInterval at a time.
 	mu     sync.Mutex
-	holder *hold.Holder
+	holder *hold.Holder // has the records that are in the spool
 
 	report       atomic.Pointer[hold.Report]   // the latest state of holder, readable without mu
 	lastEnqueue  atomic.Pointer[enqueueResult] // whether the pump's latest record found room
@@ -200,7 +190,7 @@ func (h *holdingSink) holdOrEnqueue(ctx context.Context, rec *router.Record, seq
 	return err
 }
 
-// holdLocked puts a record in the spool, or returns errNoRoom. The caller must have locked mu.
+// holdLocked puts a record in the spool, or returns errNoRoom.
 func (h *holdingSink) holdLocked(rec *router.Record, seq uint64, poison *Poison) error {
 	r := hold.Record{Record: rec, Seq: seq}
 	if poison != nil {
@@ -350,7 +340,7 @@ func (h *holdingSink) encodeAndReleaseNext(ctx context.Context) (released bool) 
 	// Encode without mu, so that a slow Schema Registry does not block the pump. Meanwhile the partition may stall, or
 	// earlier records may return to the front of its queue. Holder.Release detects both, and then sends nothing.
 	var err error
-	if next.Unframed() {
+	if next.Unframed() { // some records in the encoder's queues are encoded already
 		err = h.stalls.opts.Isolation.Encoder.Encode(ctx, next.Record.Record)
 	}
 	// Any error other than a poison row is transient, such as a Schema Registry that does not respond.
@@ -388,13 +378,12 @@ func (h *holdingSink) awaitsSchema(topic string) bool {
 	return h.holder.AwaitsSchema(topic)
 }
 
-// nextToReleaseLocked returns a copy of a record that can be released, or nil. The record stays in its queue until release
-// succeeds. The result is also nil while too many bytes of released records are unacknowledged. If framing (encoding
-// with a schema) is set, it chooses among the queues of runEncoder, and otherwise among the other queues.
-// The caller must have locked mu.
+// nextToReleaseLocked returns a copy of a record that can be released, or nil. The record stays in its queue until
+// releaseLocked succeeds. The result is also nil while too many bytes of released records are unacknowledged. framing
+// is releaserQueues or encoderQueues.
 func (h *holdingSink) nextToReleaseLocked(framing bool) *hold.Next {
-	// Release nothing after a halt or a spool error has stopped the releases, or while the operator has paused the relay.
-	// paused returns when the pause began, or the zero time.
+	// Release nothing after a halt or a spool error has stopped the releases, or while the operator has paused the
+	// relay.
 	if h.releaseState.isStopped() || !h.stalls.pause.pausedSince().IsZero() {
 		return nil
 	}
@@ -407,12 +396,12 @@ func (h *holdingSink) nextToReleaseLocked(framing bool) *hold.Next {
 	return next
 }
 
-// releaseLocked passes a held record to the real sink without blocking. If the record is poison, release applies the poison
-// policy, as the pump would. poison is the encoder's rejection of the record, or nil. release returns false if the sink
-// is full or the policy halts the relay. The caller must have locked mu.
+// releaseLocked passes a held record to the real sink without blocking. If the record is poison, it applies the poison
+// policy, as the pump would. poison is the encoder's rejection of the record, or noPoison. The result is false if the
+// sink is full or the policy halts the relay.
 //
 // Holder.Release removes the record from its queue only if the callback returns nil. If the partition has stalled
-// again, or earlier records have returned to the queue, Holder.Release skips the callback. release then returns true
+// again, or earlier records have returned to the queue, Holder.Release skips the callback. The result is then true
 // although the record is still held.
 func (h *holdingSink) releaseLocked(next *hold.Next, poison *Poison) bool {
 	err := h.holder.Release(next, func(r hold.Record) error {

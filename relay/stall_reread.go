@@ -22,14 +22,8 @@ import (
 // For example, the topic orders stalled after transaction 100, and the other topics were published through 500. From
 // the transactions 101 to 500, the new session publishes only the rows of orders. From 501 on, it publishes all rows.
 //
-// Checkpoint.Stalled has these fields, which the filter reads through hold.Replay:
-//   - Through holds the transactions that the earlier session published for the other topics, 1 to 500 in the example.
-//     replay.Seen tests whether a transaction is among them.
-//   - Waiting lists the stalled topics, with how far each was published. replay.Published uses that set for a stalled
-//     topic, and Through for any other topic.
-//   - LatestMicros is the latest commit time that the earlier session read, and Last is the last transaction of Through
-//     with its commit time. Both reveal a restored server that uses the same GTIDs for other rows.
-//   - Rules is a fingerprint of the rules that chose the rows' topics.
+// A restored server may use the same GTIDs for other rows, which must not be omitted. The filter recognizes those
+// transactions by their commit times.
 
 // failedRowTracker is implemented by the marker. The marker remembers which rows were skipped or became dead letters,
 // so that it can mark them as failed once the checkpoint has advanced past them. If the pump processes such a row

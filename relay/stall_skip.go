@@ -17,35 +17,19 @@ import (
 	"outbox-relay/router"
 )
 
-// If a stalled topic will never work, for example because its name is misspelled, the operator can discard its waiting
-// rows with "outbox-relay skip --topic". This file carries out that request:
+// If a stalled topic will never work, for example because its name is misspelled, the operator can discard its
+// "waiting" rows, which the relay has read but cannot publish, with "outbox-relay skip --topic". This file carries out
+// that request:
 //
-//  1. Relay.SkipTopic checks the request, leaves it in stalls.skipRequest and stops the session. (stalls manages the
-//     stalled topics of one session.)
-//  2. stalls.restartForTopicSkip describes the waiting rows in a checkpoint.TopicSkip.
-//  3. The loader, which starts each session, stores the skip in the checkpoint: planTopicSkip, completeTopicSkip.
-//  4. The new session reads the rows again, and discards each row that the skip covers (stall_skip_rows.go).
+// 1. Relay.SkipTopic checks the request, leaves it in stalls.skipRequest and stops the session.
+// 2. stalls.restartForTopicSkip describes the waiting rows in a checkpoint.TopicSkip.
+// 3. The loader, which starts each session, stores the skip in the checkpoint: planTopicSkip, completeTopicSkip.
+// 4. The new session reads the rows again, and discards each row that the skip covers (stall_skip_rows.go).
 //
 // No row is discarded before the skip is stored, and a crash only repeats step 4.
 //
-// A topic's "waiting" rows are those that the relay has read but cannot publish. There are three modes:
-//   - Isolated (stalls.holdingSink is set, in binlog mode): the other topics continue, and waiting rows are held in the
-//     spool. stalls.held tracks the held rows. The skip records where each partition's waiting rows begin.
-//   - Not isolated (no holdingSink, in binlog mode): the waiting rows are in the sink or the pump. The skip covers the
-//     topic's rows from the checkpoint's position on.
-//   - Poll mode (Options.OpenPoller is set): there is no position, so no skip is stored, and the request's Through
-//     stays nil. The new session scans the tables once, and marks the topic's rows as failed.
-//
-// A TopicSkip describes the waiting rows with these fields:
-//   - Through has the transactions that had been read, and LatestMicros is their latest commit time.
-//   - First has the position of each partition's first waiting row, and Partitions is the number of partitions.
-//   - Listed is the part of Through in which the skip covers only the rows from First on. In the rest of Through, the
-//     skip covers all rows of the topic.
-//   - Snapshot extends the skip to the topic's rows in the unfinished snapshot.
-//
-// For example, Through and Listed are the transactions 1 to 20, and partition 0 has waited since row 3 of transaction
-// 12. The new session discards that partition's rows from there through transaction 20. Rows of transaction 21 wait
-// again.
+// Poll mode has no position, so it stores no skip. Its new session scans the tables once, and marks the topic's rows as
+// failed.
 
 // reasonTopicSkipped is the poison reason of a valid row that was waiting for a topic which the operator skipped.
 const reasonTopicSkipped = "topic_skipped"
@@ -254,8 +238,9 @@ func (s *stalls) restartForTopicSkip(ctx context.Context, err error, unfinished 
 		s.holdingSink.refreshStalls() // updates the counts of waiting rows
 	}
 	rows, refused := s.rowsToSkip(req.Topic)
-	// Only the isolated mode records where the waiting rows begin. In the mode that is not isolated, planTopicSkip later
-	// makes the skip cover the topic's rows from the checkpoint's position on.
+	// If the topic is isolated, the skip records where each partition's waiting rows begin in the spool. Otherwise the
+	// rows wait in the sink or the pump, and planTopicSkip makes the skip cover the topic's rows from the checkpoint's
+	// position on.
 	if refused == nil && s.holdingSink != nil && s.opts.OpenPoller == nil {
 		refused = s.recordFirstWaitingRows(&req.TopicSkip, err)
 	}

@@ -20,25 +20,16 @@ import (
 
 // This file decides which rows are covered when the operator skips a stalled topic. A skip must cover every row that
 // was waiting, and should cover no row that Kafka already had. The rule depends on where the row comes from:
-//   - A polled row is covered while the operator's request (pollRequest) is pending. The checkpoint stores no skip.
-//   - A snapshot's row (origin.batch != nil) is covered if a stored skip of its topic has Snapshot set.
-//   - A row from the binlog is covered according to its position, as follows.
-//
-// The checkpoint stores a checkpoint.TopicSkip, and the next session reads the binlog again. The skip's Through has the
-// transactions that the relay had read, and LatestMicros is their latest commit time. Listed is the part of Through in
-// which the waiting rows are known exactly: they begin at the positions in First, by partition. In the rest of Through,
-// the skip covers every row of its topic.
+//  - A polled row is covered while the operator's request is pending. The checkpoint stores no skip.
+//  - A snapshot's row is covered if a stored skip of its topic has Snapshot set.
+//  - A row from the binlog is covered according to its position; see checkpoint.TopicSkip.
 //
 // For example, Through and Listed are the transactions 1 to 20, and First says that partition 0 waited from 12#3 (row 3
-// of transaction 12). In that partition, row 12#2 was published, 12#3 and 20#0 are skipped, and 21#0 waits again.
+// of transaction 12). In that partition, row 12#2 was published, 12#3 and 20#0 are skipped, and 21#0 waits again. If
+// Listed were only 1 to 15, the skip would cover every row of the topic in the transactions 16 to 20.
 //
-// The functions run at three times:
-//
-//  1. When the session with the stalled topic has ended, stall_skip.go builds the skip. It fills First by calling
-//     extendSkipToRecord for each unpublished record, and extendSkipToUnread for a partly read transaction.
-//  2. Before a session saves its first checkpoint, planTopicSkip calls extendSkipToDuplicates for each skip.
-//  3. During that session, the pump and the marker call find for the rows that they read. remainingAfter drops a skip
-//     from the checkpoint once no later row can need it.
+// The extendSkip functions build a skip between two sessions. During the next session, the pump and the marker call
+// find for the rows that they read, and remainingAfter drops the skip once no later row can need it.
 
 // topicSkips are the skips of topics that a session applies. The set of skips does not change while the session runs.
 type topicSkips struct {

@@ -20,26 +20,9 @@ import (
 // When a topic stalls, the operator needs to know how many rows are waiting, whether the other topics are still being
 // published, and how long that can continue. This file computes the answers for Relay.Status and for the metrics.
 //
-// Its methods are on stalls, which manages the stalled topics of one session, and on holdingSink, which moves their
-// records to the spool. A stalled topic is "isolated" if its records wait in the spool, where they block no other
-// topic. That is not possible with exactly-once delivery, or while no broker responds. A session works in one of these
-// ways:
-//   - It cannot isolate topics (s.holdingSink == nil). The stalled topics then come from s.sink, the real sink, which
-//     is nil if it cannot report stalls.
-//   - It isolates topics in binlog mode (s.holdingSink != nil). The holdingSink's latest report lists the waiting
-//     topics.
-//   - It isolates topics in poll mode (s.pendingRowCounts != nil as well). Most waiting rows then stay in their tables,
-//     so the room in the spool does not matter.
-//
-// Each waiting topic is described by a hold.TopicReport, with these fields:
-//   - Records is the number of waiting rows, and Oldest is when the first of them was enqueued.
-//   - Stalled is false if the topic has recovered, and its held rows are still being published.
-//   - Isolated means that a broker has reported the stall or has responded since, so Kafka as a whole is not down.
-//   - Rejected means that no record of the topic can get through, as opposed to the records of some partitions.
-//   - Denied means that the cause of the rejection is the topic itself, such as a missing topic, and not a broker.
-//   - Accepted means that Kafka has acknowledged a record of the topic before, so its name is not misspelled.
-//   - SchemaErr is set while the topic's held records wait for their schema. In contrast, s.encoder.waiting() is not
-//     nil if the pump itself waits for a schema, which stops all topics.
+// A stalled topic is "isolated" if its records wait in the spool, where they block no other topic. That is not possible
+// with exactly-once delivery, or while no broker responds. In poll mode, most waiting rows stay in their tables, so the
+// room in the spool does not matter.
 
 // StallStatus describes the topics whose rows are waiting.
 type StallStatus struct {
@@ -69,7 +52,8 @@ type StalledTopic struct {
 	SkipCommand string `json:"skip_command,omitempty"`
 }
 
-// waitingTopics returns the topics that are stalled or have held rows. Safe for concurrent use.
+// waitingTopics returns the topics that are stalled or have held rows. A session that cannot isolate topics gets them
+// from the real sink, if that sink can report stalls. It is safe for concurrent use.
 func (s *stalls) waitingTopics() map[string]hold.TopicReport {
 	topics := map[string]hold.TopicReport{}
 	if s.holdingSink != nil {
@@ -80,8 +64,8 @@ func (s *stalls) waitingTopics() map[string]hold.TopicReport {
 		}
 	}
 
-	// If the pump waits for a schema, its record is in neither the spool nor the sink, so the record is added here. The
-	// topic is reported as Rejected and Denied, so that the operator can skip it.
+	// If the pump itself waits for a schema, all topics stop. Its record is in neither the spool nor the sink, so the
+	// record is added here. The topic is reported as Rejected and Denied, so that the operator can skip it.
 	if w := s.encoder.waiting(); w != nil {
 		t := topics[w.topic]
 		t.Topic = stall.Topic{

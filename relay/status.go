@@ -12,7 +12,7 @@ import (
 	"outbox-relay/internal/support/quote"
 )
 
-// Status is what a relay says of itself: the body of /status, the base of /readyz and of the gauges.
+// Status is the state of a relay. It is the body of /status, and /readyz and the gauges are derived from it.
 type Status struct {
 	Name     string `json:"name"`
 	Instance string `json:"instance"`
@@ -29,14 +29,15 @@ type Status struct {
 	StartedAt  time.Time        `json:"started_at"`
 	LagSeconds float64          `json:"lag_seconds"`
 	CaughtUp   bool             `json:"caught_up"`
-	Snapshot   *SnapshotStatus  `json:"snapshot,omitempty"` // while rows that exist are read
+	Snapshot   *SnapshotStatus  `json:"snapshot,omitempty"` // nil unless a snapshot is being read
 	Source     SourceStatus     `json:"source"`
 	Sink       SinkStatus       `json:"sink"`
 	Checkpoint CheckpointStatus `json:"checkpoint"`
 	Halted     string           `json:"halted,omitempty"`
 	HaltReason string           `json:"halt_reason,omitempty"`
-	LastError  string           `json:"last_error,omitempty"` // what hurts most, or hurt last
-	// PurgeNear says that the source may soon purge binlogs that a restart needs, and what to do. The relay may be ready all the same.
+	LastError  string           `json:"last_error,omitempty"` // the most serious current or recent error
+	// PurgeNear warns that the source may soon purge binlogs that a restart needs, and says what to do. It does not
+	// affect readiness.
 	PurgeNear   string    `json:"purge_near,omitempty"`
 	LeaseHeld   bool      `json:"lease_held"`
 	LeaseErr    string    `json:"lease_error,omitempty"`
@@ -70,10 +71,10 @@ type Status struct {
 	Cleanup cleanup.Status `json:"cleanup,omitzero"`
 }
 
-// Overview is what a process with several relays says: the body of its /status.
+// Overview is the body of /status for a process with several relays.
 type Overview struct {
 	Name    string   `json:"name"`
-	Ready   bool     `json:"ready"` // all are
+	Ready   bool     `json:"ready"` // whether all sources are ready
 	Sources []Status `json:"sources"`
 }
 
@@ -91,12 +92,12 @@ type SourceStatus struct {
 	Mode string `json:"mode,omitempty"`
 }
 
-// SnapshotStatus is how far the reading of rows that exist has come.
+// SnapshotStatus is the progress of a snapshot.
 type SnapshotStatus struct {
-	Table      string    `json:"table"`                    // under way
-	TablesLeft int       `json:"tables_left"`              // with the one under way
-	Rows       int64     `json:"rows"`                     // read of all tables
-	Remaining  int64     `json:"rows_remaining_estimated"` // -1 where the source was not asked yet
+	Table      string    `json:"table"`                    // the table that is being read
+	TablesLeft int       `json:"tables_left"`              // including that table
+	Rows       int64     `json:"rows"`                     // read so far, from all tables
+	Remaining  int64     `json:"rows_remaining_estimated"` // -1 until the source has been asked
 	Rate       float64   `json:"rows_per_second"`
 	StartedAt  time.Time `json:"started_at"`
 	// These are set while the table is searched for the rows that snapshot.where selects, or for their order.
@@ -111,7 +112,7 @@ type SinkStatus struct {
 	InFlightBytes        int64    `json:"in_flight_bytes"`
 	InFlightTransactions int      `json:"in_flight_transactions"`
 	OldestSeconds        float64  `json:"oldest_seconds"`
-	ParkedKeys           int      `json:"parked_keys"` // whose records become dead letters until theirs are published again
+	ParkedKeys           int      `json:"parked_keys"` // see SinkStats.ParkedKeys
 	Connected            []string `json:"connected,omitempty"`
 	Stalled              []string `json:"stalled,omitempty"`
 	LastError            string   `json:"last_error,omitempty"`
@@ -138,6 +139,7 @@ func (r *Relay) Status() Status {
 	if frozen := r.watchdog.frozen.Load(); frozen != nil {
 		return *frozen
 	}
+
 	r.mu.Lock()
 	s, storeErr, waiting := r.session, r.storeErr, r.waiting
 	r.mu.Unlock()
@@ -153,6 +155,8 @@ func (r *Relay) Status() Status {
 		st.Halt, st.Halted, st.HaltReason = &halt, h.Error(), halt.Reason
 		found.addWithFlagsSet(h.problem(since))
 	}
+
+	// Without a session, the relay is a standby, is starting, or has halted before a session could start.
 	if s == nil {
 		if storeErr != nil {
 			st.Checkpoint.Error = problem.From(problem.CheckpointFailing, storeErr).Completed(r.opts.withFlags).Line()
@@ -182,6 +186,7 @@ func (r *Relay) Status() Status {
 		s.describeMeasurements(&st, e.sink, found.measurements)
 		found.setReadiness(&st, s.blockers(&st, in, e))
 	}
+
 	if r.opts.OpenPoller != nil {
 		st.Source.Mode, st.Source.ServerUUID = "poll", ""
 	}
@@ -209,6 +214,7 @@ func (s *session) describe(st *Status, src binlog.Status, sink SinkStats, found 
 	caughtUp := s.progress.atEnd(3 * s.opts.Heartbeat) // first, so that p has everything that was read by then
 	p := s.tracker.Position()
 	st.Role = RoleActive
+
 	for _, w := range problem.FromLines(src.Warnings, src.Problems, problem.SourceWarning) {
 		if quote.Terminal(w.Line()) == src.Stale {
 			w = w.Following([]problem.Code{problem.SourceStale, problem.MySQLUnavailable}, problem.Implied)
@@ -217,6 +223,7 @@ func (s *session) describe(st *Status, src binlog.Status, sink SinkStats, found 
 	}
 	found.addWithWarning(st, problem.FromLines(sink.Warnings, sink.Problems, problem.Other)...)
 	found.addWithWarning(st, s.ruleWarnings.problems()...)
+
 	st.Source = SourceStatus{
 		Connected: src.Connected, Searching: src.Searching, Address: src.Address, Since: src.Since,
 		LastError: Sentence(src.LastError), ReplicaDelaySeconds: src.ReplicaDelay.Seconds(),
@@ -229,12 +236,16 @@ func (s *session) describe(st *Status, src binlog.Status, sink SinkStats, found 
 		OldestSeconds: sink.OldestAge.Seconds(), ParkedKeys: sink.ParkedKeys,
 		Connected: sink.Connected, Stalled: sink.Stalled, LastError: sink.LastError,
 	}
+
 	following := src.Connected && src.Stale == "" && st.Halt == nil
 	st.CaughtUp = following && caughtUp && src.ReplicaDelay <= 3*s.opts.Heartbeat
 	blocked := following && !caughtUp && s.stalls.bufferFull(sink.OldestAge)
 	if blocked {
 		found.addWithWarning(st, readingStopped(s.stalls.exactlyOnce))
 	}
+
+	// The tracker knows nothing of held rows, of tables that cannot be polled, or of the binlog that waits for a
+	// snapshot.
 	lag := s.lag(st, following, p)
 	if oldest, ok := s.stalls.held.Oldest(); ok {
 		lag = max(lag, time.Since(oldest))
@@ -248,6 +259,7 @@ func (s *session) describe(st *Status, src binlog.Status, sink SinkStats, found 
 		lag = time.Since(st.Snapshot.StartedAt) // the binlog since then is unread
 	}
 	st.LagSeconds = max(lag, src.ReplicaDelay, 0).Seconds()
+
 	if near, ok := s.headroom.purgeNearProblem(max(lag, 0)); ok {
 		st.PurgeNear = near.Line()
 		found.add(near)

@@ -55,7 +55,7 @@ func (s *session) describeMeasurements(st *Status, sink SinkStats, m measurement
 // openCodes remembers which checks have reported a problem that has not been seen to end. The checkpoint stores the
 // codes, so that a restart or a takeover does not forget them either. It is safe for concurrent use.
 type openCodes struct {
-	mu          sync.Mutex
+	mu          sync.Mutex                 // guards absentSince
 	absentSince map[problem.Code]time.Time // zero unless the problem seems to be resolved
 }
 

@@ -12,7 +12,8 @@ import (
 	"outbox-relay/internal/support/labels"
 )
 
-// metrics of a Relay. They live as long as the process; those of sources and sinks live as long as a session.
+// metrics are the metrics of a Relay, which outlive its sessions. Those of sources and sinks last only one session. The
+// comment of a vector lists its labels.
 type metrics struct {
 	tables       labels.Bounded         // values of the label table
 	rows         *prometheus.CounterVec // table
@@ -130,11 +131,11 @@ func (c *haltedCollector) Collect(ch chan<- prometheus.Metric) {
 	}
 }
 
-// Registrations remember what was registered through them, so that whoever comes next can register the same names. Safe
-// for concurrent use.
+// Registrations is a Registerer that remembers its collectors, so that they can be unregistered together. The next
+// session or relay can then register the same names. It is safe for concurrent use.
 type Registrations struct {
 	prometheus.Registerer
-	mu  sync.Mutex
+	mu  sync.Mutex // guards all
 	all []prometheus.Collector
 }
 
@@ -152,7 +153,7 @@ func (s *Registrations) Register(c prometheus.Collector) error {
 	return err
 }
 
-// MustRegister panics where Register fails.
+// MustRegister is like Register, but panics on an error.
 func (s *Registrations) MustRegister(cs ...prometheus.Collector) {
 	for _, c := range cs {
 		if err := s.Register(c); err != nil {
@@ -171,7 +172,7 @@ func (s *Registrations) Unregister(c prometheus.Collector) bool {
 	return s.Registerer.Unregister(c)
 }
 
-// UnregisterAll takes back all that was registered.
+// UnregisterAll unregisters every collector that was registered through s.
 func (s *Registrations) UnregisterAll() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -33,7 +33,7 @@ const (
 // stuckAfter is how long records may wait without any acknowledgement before the relay is not ready.
 const stuckAfter = 30 * time.Second
 
-// observations is what readiness and the list of problems are made from, besides the Status.
+// observations are the states and errors of the components, from which readiness and the problems are derived.
 type observations struct {
 	src                 binlog.Status
 	sink                SinkStats
@@ -41,13 +41,16 @@ type observations struct {
 	probeFailingSince   time.Time
 }
 
-// blocker is one reason why an instance is not ready. A start is one too, but no problem, and has no code.
+// blocker is one reason why an instance is not ready. An instance that is starting has a blocker without a code, which
+// is not listed as a problem.
 type blocker struct {
 	problem.Problem
 
 	cause Cause
 }
 
+// blocking returns the blocker for p. A Latent problem may still turn out to be brief, so it does not affect readiness
+// yet.
 func blocking(cause Cause, p problem.Problem) blocker {
 	p.Blocks = !p.Latent
 	return blocker{p, cause}
@@ -94,6 +97,7 @@ func idleBlockers(st *Status, lease LeaseState, waiting bool, e observations) []
 	return []blocker{starting("starting: requesting the leader lease from the source")}
 }
 
+// probeBlockers returns the blocker for the result of Options.Probe, if there is one.
 func probeBlockers(err error) []blocker {
 	switch coded, _ := errors.AsType[problem.CodedError](err); {
 	case coded.Code == problem.MySQLUnavailable:
@@ -152,6 +156,7 @@ func problemOrText(code problem.Code, err error, text string) problem.Problem {
 	return problem.From(code, err)
 }
 
+// sourceBlockers returns the blocker for the source, if there is one. An outage is tolerated for as long as patience.
 func sourceBlockers(patience time.Duration, e observations, leaseLost bool) []blocker {
 	src := e.src
 	down := problemOrText(problem.MySQLUnavailable, src.LastError, "still connecting")
@@ -274,9 +279,12 @@ func longestUnsaved(o *Options, st *Status) time.Duration {
 // shortSnapshot is how long a snapshot counts as part of the start.
 const shortSnapshot = 5 * time.Second
 
-// blockers is activeBlockers, except that a snapshot and the binlog after it make the relay ready once. After a short
-// snapshot, that is when the binlog's columns are known. A longer one stays ready while they are looked up. e.src is
-// the status of in.
+// blockers is like activeBlockers, but also covers the start of a session. in is the current input, and e.src its
+// status.
+//
+// A snapshot and the binlog after it should make the relay ready only once. After a short snapshot, the relay becomes
+// ready when the binlog's columns are known. A longer snapshot makes it ready, and it stays so while they are looked
+// up.
 func (s *session) blockers(st *Status, in input, e observations) []blocker {
 	if s.snapshot != nil && in == s.input && s.snapshot.wasReady.Load() && e.src.Address == "" && e.src.LastError == nil {
 		e.src.Connected, e.src.LookingUpColumns = true, false
