@@ -14,7 +14,7 @@ type Obstacle struct {
 	Reason string
 	// Misconfigured is false if the standby only waits for a server.
 	Misconfigured bool
-	// Problem has the parts of Reason, with the flags of the run. It may be nil.
+	// Problem is the structured form of Reason, with the relay's flags in its commands. It may be nil.
 	Problem *problem.Problem
 }
 

@@ -76,8 +76,8 @@ type updatedRowRecorder struct {
 	lastWarnedAt   atomic.Int64 // the Unix time of the last warning in the log
 }
 
-// ignoresUpdates reports whether all rules of a table have on_update: ignore. A new session drops the stored row lists
-// of updated rows for such a table. The argument true makes Silences compare table names without regard to case.
+// ignoresUpdates reports whether all rules of a table have on_update: ignore, without regard to the case of the table's
+// name. A new session drops the stored row lists of updated rows for such a table.
 func (o *Options) ignoresUpdates(table string) bool {
 	name, err := router.ParseTableName(table)
 	return err == nil && o.Updates.Silences(name, true)

@@ -48,7 +48,7 @@ func (c *problemCollector) addOldestRow(p *problem.Problem) {
 	p.Rows.FirstIDs = []string{id}
 	p.Effects = append(slices.Clip(p.Effects), fmt.Sprintf("%s is row %s of table %s", oldest, quote.Shell(id), row.Table))
 
-	// An id that begins with a hyphen must follow "--", and therefore also the flags that advice appends.
+	// An id that begins with a hyphen must follow "--", and therefore also the flags that withFlags appends.
 	table := " --table " + quote.Shell(row.Table)
 	command := c.opts.withFlags("outbox-relay trace " + quote.Shell(id) + table)
 	if strings.HasPrefix(id, "-") {

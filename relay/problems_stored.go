@@ -17,8 +17,6 @@ import (
 // detect them again after a restart, so the checkpoint stores them until they are resolved or dismissed. Package stored
 // maintains those lists. This file connects them to the relay: it adds a problem at the start of a session, shows the
 // stored problems in the status, and dismisses them. Possible losses are stored too, but problems_loss.go handles them.
-//
-// r.history.last, which most functions here read, is the checkpoint that this process last loaded or saved.
 
 // checkBehindKafka adds a problem to c, the checkpoint from which a session is about to start, if Kafka already has
 // records from after c. That happens if the checkpoint was lost or the server was restored. Options.Review does the

@@ -46,7 +46,7 @@ type rowProblem struct {
 	reason, table string
 }
 
-// series returns those of the listed problems. ofLetters are the reasons of the waiting dead letters.
+// series returns the labels for the listed problems. ofLetters are the reasons of the pending dead letters.
 func (c *rowProblemCollector) series(
 	listed []problem.Problem, skipped rowlist.List, ofLetters []string,
 ) map[rowProblem]bool {
