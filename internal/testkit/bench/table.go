@@ -170,7 +170,7 @@ func (t *table) met() bool {
 func (t *table) print(out io.Writer) {
 	fmt.Fprintf(out, "\n%s: %s\n", t.Name, t.About)
 	if t.RoundTrips != nil {
-		fmt.Fprintln(out, t.RoundTrips)
+		fmt.Fprintf(out, "beside MySQL, %v\nbeside Kafka, %v\n", t.RoundTrips, t.RoundTripsBesideKafka)
 	}
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', tabwriter.AlignRight)
 	fmt.Fprintf(w, "\t%s\t\n", strings.Join(t.Contestants, "\t"))
