@@ -28,7 +28,7 @@ func TestStatusGolden(t *testing.T) {
 		s.Loss("A commit marker may be lost", loss.Loss{
 			Reason: loss.KafkaMarker, Detail: golden.Unavailable, Topics: []string{golden.Topic},
 		})
-		s.Wording("relay/kafka", "collectLosses")
+		s.Wording("relay/kafka", "collectLossesLocked")
 
 		s.Problems("A quota applies", func() []problem.Problem { return []problem.Problem{quotaWarning} })
 		s.Problems("Waiting records are getting too old", func() []problem.Problem {

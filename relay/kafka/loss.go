@@ -45,9 +45,8 @@ func (p *Publisher) unlockAndReportLosses() []poisonHead {
 	return poisons
 }
 
-// collectLosses queues the possible losses that the checkpoint store or an earlier publisher has found. The caller must
-// hold p.mu.
-func (p *Publisher) collectLosses() {
+// collectLossesLocked queues the possible losses that the checkpoint store or an earlier publisher has found.
+func (p *Publisher) collectLossesLocked() {
 	if from, to, moved := p.opts.Cluster.TakeMove(); moved {
 		p.queueLossLocked(loss.OtherCluster(from, to))
 	}
@@ -76,7 +75,7 @@ func (c *control) checkCluster(ctx context.Context, err error) {
 	p.mu.Lock()
 	if p.txn == nil && !p.opts.Cluster.Held() {
 		p.opts.Cluster.Move(other.Got)
-		p.collectLosses()
+		p.collectLossesLocked()
 		p.clusterMoved = true
 	}
 	p.unlockAndRunCallbacks() // reports the loss while the caller still listens

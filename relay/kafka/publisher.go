@@ -169,7 +169,7 @@ func (p *Publisher) Run(ctx context.Context) error {
 	p.running = true
 	p.ctx = ctx
 	p.stop = cancel
-	p.collectLosses()
+	p.collectLossesLocked()
 	p.unlockAndRunCallbacks()
 
 	p.spawn(p.control.run)
@@ -195,7 +195,7 @@ func (p *Publisher) Run(ctx context.Context) error {
 
 	// The publisher's knowledge ends with it. Report what may be lost, and leave the offsets to the next publisher.
 	p.mu.Lock()
-	p.collectLosses()
+	p.collectLossesLocked()
 	if p.txn != nil {
 		p.reportGapsLocked()
 	}

@@ -133,7 +133,7 @@ func (p *Publisher) Commit(ctx context.Context) error {
 
 		p.mu.Lock()
 		defer p.unlockAndRunCallbacks()
-		p.collectLosses()
+		p.collectLossesLocked()
 		p.stopWithErrorLocked(&FatalError{Err: err})
 		return p.closedErrorLocked()
 	}
