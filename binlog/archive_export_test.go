@@ -48,7 +48,7 @@ func ReadArchived(ctx context.Context, data []byte, start *gtid.Set) error {
 	defer again.Close()
 	pk := wire.NewFilePackets(&archiveStream{ctx: ctx, file: again}, make([]byte, 4096), func() {})
 	for ev := new(wire.Event); pk.Next(ev) == nil && ev.Skip() == nil; {
-		if id, err := ids.groupID(ev); err == nil && id.Number > 0 {
+		if id, err := ids.txID(ev); err == nil && id.Number > 0 {
 			purged.Add(id)
 		}
 	}
@@ -56,7 +56,7 @@ func ReadArchived(ctx context.Context, data []byte, start *gtid.Set) error {
 	r.ctx, r.archive = ctx, archive{files: []*archivedFile{f}, kind: gtid.KindMySQL, purged: purged}
 	r.gtids.resending, r.dump.server = true, &Server{Executed: purged, Purged: purged}
 	r.dump.archive = &archiveDump{file: f, stream: archiveStream{ctx: ctx, file: file}, close: func() {}}
-	r.dump.pk = wire.NewFilePackets(&r.dump.archive.stream, make([]byte, 4096), func() {})
+	r.dump.packets = wire.NewFilePackets(&r.dump.archive.stream, make([]byte, 4096), func() {})
 	for err == nil {
 		_, err = r.readArchive()
 	}

@@ -41,7 +41,7 @@ func (r *Reader) startArchive(ctx context.Context, c *Conn, s *Server) (bool, er
 	switch {
 	case err != nil:
 		return false, err
-	case purged != nil && r.searching:
+	case purged != nil && r.isScanner:
 		return false, purged
 	case purged != nil: // a policy has skipped the hole before this one, and the next attempt applies it again
 		return false, errors.New(purged.Detail)
@@ -74,7 +74,7 @@ func (r *Reader) openArchived(ctx context.Context, f *archivedFile, s *Server) e
 			return err
 		}
 		flavor.file = gtid.GTID{}
-		r.pass(wire.BytesBefore(flavor.next))
+		r.addWithoutRows(wire.BytesBefore(flavor.next))
 		f.trusted = true
 	case *mariaDBFlavor:
 		flavor.startAfter(flavor.withoutDeleted(f.Before))
@@ -84,7 +84,7 @@ func (r *Reader) openArchived(ctx context.Context, f *archivedFile, s *Server) e
 	r.dump.pos = wire.FileStart
 	r.archive.last = f
 	r.log.Info("reading a purged binlog from source.binlog_dir", "file", f.Name)
-	r.lose(f.unverifiedLoss)
+	r.reportLoss(f.unverifiedLoss)
 	return nil
 }
 
@@ -100,14 +100,14 @@ var warningArchive = problem.New(problem.SourceWarning,
 	"MySQL has purged binlogs that the relay had not read, so the relay is reading their copies in source.binlog_dir",
 	problem.Do("keep the files in source.binlog_dir until the relay has caught up"))
 
-// readArchive is read for an archive. It is a loop of its own, so that a dump pays nothing for the checks.
+// readArchive is readEvents for an archive. It is a loop of its own, so that a dump pays nothing for the checks.
 func (r *Reader) readArchive() (*Transaction, error) {
 	for {
-		if r.columns.lookupDue && !r.group.open {
+		if r.columns.lookupDue && !r.current.open {
 			r.columns.lookUpDue()
 		}
-		if !r.group.open && r.pending.due() && (r.pending.count >= maxPending || !r.dump.pk.Ready()) {
-			return r.emitStep(), nil
+		if !r.current.open && r.pending.due() && (r.pending.count >= maxPending || !r.dump.packets.Ready()) {
+			return r.emitPending(), nil
 		}
 		if tx, err := r.archivedEvent(); tx != nil || err != nil {
 			return tx, err
@@ -118,7 +118,7 @@ func (r *Reader) readArchive() (*Transaction, error) {
 // archivedEvent handles the next event of the archive, or the end of its file.
 func (r *Reader) archivedEvent() (tx *Transaction, err error) {
 	d, ev := r.dump.archive, &r.buf.event
-	if err = r.dump.pk.Next(ev); err == nil {
+	if err = r.dump.packets.Next(ev); err == nil {
 		r.dump.advance(&ev.Header)
 		switch ev.Type {
 		case event.TypeGTID, event.TypeGTIDTagged, event.TypeAnonymousGTID, event.TypeMariaDBGTID:
@@ -145,10 +145,10 @@ func (r *Reader) archivedEvent() (tx *Transaction, err error) {
 // beginArchived handles the first event of a transaction. Only what the server has purged is taken from the archive.
 func (r *Reader) beginArchived(ev *wire.Event) error {
 	d, a := r.dump.archive, &r.archive
-	if !r.group.open && r.gtids.seen.ContainsSet(a.purged) {
+	if !r.current.open && r.gtids.seen.ContainsSet(a.purged) {
 		return errArchiveEnded
 	}
-	id, err := a.groupID(ev)
+	id, err := a.txID(ev)
 	if err != nil {
 		return fmt.Errorf("%w: %w", wire.ErrCorrupt, err)
 	}
@@ -156,14 +156,14 @@ func (r *Reader) beginArchived(ev *wire.Event) error {
 		return errBeforeReset
 	}
 	// No skip can name a transaction without a GTID. A scan cannot report a loss, so it halts there.
-	if ev.Type == event.TypeAnonymousGTID && a.kind == gtid.KindMySQL && !r.searching && !r.group.open {
+	if ev.Type == event.TypeAnonymousGTID && a.kind == gtid.KindMySQL && !r.isScanner && !r.current.open {
 		if !d.anonymous {
-			r.lose(anonymousLoss(r.dump.server, r.lastCommit()))
+			r.reportLoss(anonymousLoss(r.dump.server, r.lastCommit()))
 		}
 		d.passing, d.anonymous = true, true
 		return nil
 	}
-	d.passing = id != (gtid.GTID{}) && !a.purged.Contains(id) && !r.group.open
+	d.passing = id != (gtid.GTID{}) && !a.purged.Contains(id) && !r.current.open
 	if d.passing {
 		if !d.warned && !r.dump.server.Executed.Contains(id) {
 			d.warned = true
@@ -184,7 +184,7 @@ func (r *Reader) beginArchived(ev *wire.Event) error {
 // loseFiltered reports, once for a file, that it has the many holes of a filter. Nobody could skip them one by one.
 func (r *Reader) loseFiltered(d *archiveDump) {
 	if !d.filtered {
-		r.lose(&loss.Loss{
+		r.reportLoss(&loss.Loss{
 			Reason: loss.Purged, From: r.lastCommit(),
 			Detail: r.dump.file + " leaves out transactions, as a replica with filters does",
 		})
@@ -196,17 +196,17 @@ func (r *Reader) loseFiltered(d *archiveDump) {
 // no GTID, so the next connect would join the server behind it.
 func (r *Reader) archivedIncident(ev *wire.Event) (*Transaction, error) {
 	a := &r.archive
-	if a.kind != gtid.KindMariaDB || r.group.open || r.searching || !r.gtids.seen.ContainsSet(a.purged) {
+	if a.kind != gtid.KindMariaDB || r.current.open || r.isScanner || !r.gtids.seen.ContainsSet(a.purged) {
 		return r.handle(ev)
 	}
 	detail := "the server reports lost events in an incident at " + r.coordinates()
 	r.log.Warn("the archive ends with an incident; continuing on the server", "detail", detail)
-	r.lose(&loss.Loss{Reason: loss.Skipped, Detail: detail})
+	r.reportLoss(&loss.Loss{Reason: loss.Skipped, Detail: detail})
 	return nil, ev.Skip()
 }
 
-// groupID returns the GTID in a transaction's first event; zero if it has none, or if only offsets count.
-func (a *archive) groupID(ev *wire.Event) (gtid.GTID, error) {
+// txID returns the GTID in a transaction's first event; zero if it has none, or if only offsets count.
+func (a *archive) txID(ev *wire.Event) (gtid.GTID, error) {
 	switch {
 	case a.kind == gtid.KindFile, ev.Type == event.TypeAnonymousGTID:
 		return gtid.GTID{}, nil
@@ -220,21 +220,21 @@ func (a *archive) groupID(ev *wire.Event) (gtid.GTID, error) {
 
 // checkCommitTime compares the open transaction with the last one read. A reset or a restore reuses GTIDs and offsets.
 func (r *Reader) checkCommitTime(ev *wire.Event) error {
-	f, g, sample := r.dump.archive.file, &r.group, r.gtids.location
+	f, g, sample := r.dump.archive.file, &r.current, r.gtids.location
 	precise := r.archive.kind != gtid.KindMariaDB && r.gtids.lastGTIDEvent.OriginalCommit != 0
 	original := precise || ev.ServerID == f.ServerID || r.archive.kind == gtid.KindFile // not a replica's own time
 	g.originalTime = g.originalTime && original
 	later := g.gtid.UUID == sample.Last.UUID && g.gtid.Tag == sample.Last.Tag && g.gtid.Number > sample.Last.Number
 	switch {
-	case !original, f.trusted && !g.known, !r.gtids.hasSample():
+	case !original, f.trusted && !g.resent, !r.gtids.hasSample():
 	case g.gtid == sample.Last && g.commitMicros == sample.Micros:
 		f.trusted = true
 	case g.gtid == sample.Last && g.gtid.UUID.String() != r.archive.group, // each member times a view change itself
-		later && precise && !g.known && g.commitMicros < sample.Micros-1e6:
+		later && precise && !g.resent && g.commitMicros < sample.Micros-1e6:
 		return foreignBecause("its transaction %s committed at %s, but the relay has read a %s of %s",
 			g.gtid, microsText(g.commitMicros), sample.Last, microsText(sample.Micros))
 	}
-	f.trusted = f.trusted || !g.known
+	f.trusted = f.trusted || !g.resent
 	return nil
 }
 
@@ -246,15 +246,15 @@ func (r *Reader) endArchived(err error) error {
 	switch {
 	case r.ctx.Err() != nil, d.stream.ctx.Err() != nil:
 		return err
-	case r.dump.pk.Failed && binlogfile.Inaccessible(ended):
+	case r.dump.packets.Failed && binlogfile.Inaccessible(ended):
 		return fmt.Errorf("reading source.binlog_dir: %w", ended)
-	case r.dump.pk.Failed && !errors.Is(ended, io.EOF):
+	case r.dump.packets.Failed && !errors.Is(ended, io.EOF):
 		f.problem = ended
-	case r.dump.pk.Failed && r.group.open:
-		f.problem = fmt.Errorf("%w: it ends inside transaction %s", binlogfile.ErrDamaged, r.group.gtid)
-	case r.dump.pk.Failed && d.warned && !f.trusted:
+	case r.dump.packets.Failed && r.current.open:
+		f.problem = fmt.Errorf("%w: it ends inside transaction %s", binlogfile.ErrDamaged, r.current.gtid)
+	case r.dump.packets.Failed && d.warned && !f.trusted:
 		f.problem = foreignBecause("the server has not executed its transactions")
-	case r.dump.pk.Failed:
+	case r.dump.packets.Failed:
 		a.finish(f, d.stream.file.End)
 	case errors.Is(err, errForeign):
 		f.problem = err
@@ -263,13 +263,13 @@ func (r *Reader) endArchived(err error) error {
 	default:
 		return err
 	}
-	r.group.drop()
+	r.current.drop()
 	if f.problem != nil && !errors.Is(f.problem, binlogfile.ErrCutOff) {
 		r.log.Warn("cannot use a file in source.binlog_dir", "problem", f.Name+" "+f.problem.Error())
 	}
 	if a.kind == gtid.KindFile && f.end != nil && f.Number+1 == a.oldest.Number {
 		if at, err := offsetOf(a.oldest.Name, wire.FileStart); err == nil {
-			r.pass(wire.BytesBefore(at))
+			r.addWithoutRows(wire.BytesBefore(at))
 		}
 	}
 	if r.gtids.seen.ContainsSet(a.purged) {
@@ -283,8 +283,8 @@ func (r *Reader) endArchived(err error) error {
 	if err := r.openArchived(d.stream.ctx, next, r.dump.server); err != nil {
 		return err
 	}
-	r.count()
-	r.dump.pk = wire.NewFilePackets(&r.dump.archive.stream, r.dump.pk.Buffer(), r.beforeRead)
-	r.dump.lingered = 0
+	r.flushMetrics()
+	r.dump.packets = wire.NewFilePackets(&r.dump.archive.stream, r.dump.packets.Buffer(), r.beforeRead)
+	r.dump.bytesAtLastWait = 0
 	return nil
 }

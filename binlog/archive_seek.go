@@ -14,8 +14,8 @@ import (
 	"outbox-relay/internal/support/quote"
 )
 
-// archiveStart is the head of a file, as a place to start reading.
-type archiveStart struct {
+// fileHead is the head of a file, as a place to start reading.
+type fileHead struct {
 	position *gtid.Set
 	created  uint32 // seconds since 1970
 	first    bool   // no binlog precedes it
@@ -23,7 +23,7 @@ type archiveStart struct {
 	anonymousUntil uint32
 }
 
-func (h *archiveStart) before(t time.Time) bool { return int64(h.created) < t.Unix() }
+func (h *fileHead) begunBefore(t time.Time) bool { return int64(h.created) < t.Unix() }
 
 // archiveBefore returns Login.BinlogDir with only the files that precede the binlog of s, and the unreadable ones.
 func (c *Conn) archiveBefore(ctx context.Context, s *Server) (a *archive, unreadable []*archivedFile, err error) {
@@ -53,7 +53,7 @@ func (c *Conn) archiveBefore(ctx context.Context, s *Server) (a *archive, unread
 // there is none, and for the zero time, it returns the first of the files that lead to the server's binlog without a
 // missing number. It returns nil if the directory adds nothing to the server's binlog. Only reading proves that the
 // files are complete.
-func (c *Conn) archiveStartAt(ctx context.Context, s *Server, t time.Time) (*archiveStart, error) {
+func (c *Conn) archiveStartAt(ctx context.Context, s *Server, t time.Time) (*fileHead, error) {
 	a, _, err := c.archiveBefore(ctx, s)
 	if err != nil {
 		return nil, err
@@ -73,7 +73,7 @@ func (c *Conn) archiveStartAt(ctx context.Context, s *Server, t time.Time) (*arc
 
 // archiveEarliest returns the oldest file of Login.BinlogDir, whatever is missing after it, or nil. It returns an error
 // if an earlier one cannot be read.
-func (c *Conn) archiveEarliest(ctx context.Context, s *Server) (*archiveStart, error) {
+func (c *Conn) archiveEarliest(ctx context.Context, s *Server) (*fileHead, error) {
 	a, unreadable, err := c.archiveBefore(ctx, s)
 	if err != nil {
 		return nil, err
@@ -97,11 +97,11 @@ func (c *Conn) archiveEarliest(ctx context.Context, s *Server) (*archiveStart, e
 }
 
 // startAt returns the head of a file, or nil for none.
-func (a *archive) startAt(ctx context.Context, f *archivedFile, s *Server) *archiveStart {
+func (a *archive) startAt(ctx context.Context, f *archivedFile, s *Server) *fileHead {
 	if f == nil {
 		return nil
 	}
-	start := &archiveStart{position: a.positionBefore(f, s), created: f.begun(), anonymousUntil: a.anonymousUntil(ctx, f)}
+	start := &fileHead{position: a.positionBefore(f, s), created: f.begun(), anonymousUntil: a.anonymousUntil(ctx, f)}
 	if a.kind == gtid.KindFile {
 		start.first = f.Number == 1
 		start.position.AddRange(gtid.Origin{Server: s.UUID, File: uint32(f.Number), Created: f.Created}.Range())

@@ -90,7 +90,7 @@ func (a *archive) scanEvent(scan *fileScan, ev *wire.Event) {
 	var err error
 	switch ev.Type {
 	case event.TypeMariaDBGTID:
-		if head.GTID, err = a.groupID(ev); err == nil {
+		if head.GTID, err = a.txID(ev); err == nil {
 			scan.addSequenceNumber(head.GTID)
 			scan.gtids.AddRange(gtid.Range{UUID: head.GTID.UUID, First: 1, Last: head.GTID.Number})
 		}

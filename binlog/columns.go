@@ -21,13 +21,13 @@ import (
 // embedded memory may be used outside the reader's goroutine.
 type columnTracker struct {
 	layouts.Memory
-	r       *Reader
+	reader  *Reader
 	assumed map[gtid.GTID][]ddl.Assumption // from Options.AssumeColumns
 	shadows []TableName                    // unwatched tables that are tracked, least recently changed first
 	absent  tableSet                       // tables that were dropped or renamed while the Reader ran
 	warned  bool                           // that the binlog has no column names
 	former  map[TableName]TableName        // during a lookup, the names that its tables had at its start, if others
-	ahead   *ahead                         // nil except in a scanner that collects DDL
+	ddlScan *ddlScan                       // nil except in a scanner that collects DDL
 
 	lookupDue bool        // lookUpDue should run before the next transaction
 	due       []TableName // the tables for it
@@ -36,8 +36,8 @@ type columnTracker struct {
 }
 
 func (c *columnTracker) open(r *Reader) error {
-	c.r, c.assumed = r, map[gtid.GTID][]ddl.Assumption{}
-	for _, text := range r.o.AssumeColumns {
+	c.reader, c.assumed = r, map[gtid.GTID][]ddl.Assumption{}
+	for _, text := range r.opts.AssumeColumns {
 		position, columns, _ := strings.Cut(strings.TrimSpace(text), " ")
 		g, badPosition := gtid.Parse(position)
 		a, badColumns := ddl.ParseAssumption(columns)
@@ -46,12 +46,12 @@ func (c *columnTracker) open(r *Reader) error {
 		}
 		c.assumed[g] = append(c.assumed[g], a)
 	}
-	for _, again := range r.o.CatchUps {
+	for _, again := range r.opts.CatchUps {
 		if c.watches(again.Table) {
 			r.catchUps = append(r.catchUps, again)
 		}
 	}
-	if err := c.Load(r.o.Columns, r.startFor); err != nil {
+	if err := c.Load(r.opts.Columns, r.startFor); err != nil {
 		return fmt.Errorf("cannot read the columns remembered in the checkpoint: %w", err)
 	}
 	return nil
@@ -59,7 +59,7 @@ func (c *columnTracker) open(r *Reader) error {
 
 // connected is called when a dump has started.
 func (c *columnTracker) connected() {
-	if c.r.searching {
+	if c.reader.isScanner {
 		return
 	}
 	c.Respell(c.key)
@@ -69,9 +69,9 @@ func (c *columnTracker) connected() {
 	}
 	c.Need()
 	c.scheduleAll()
-	if !c.warned && c.r.dump.server.RowMetadata == "MINIMAL" {
+	if !c.warned && c.reader.dump.server.RowMetadata == "MINIMAL" {
 		c.warned = true
-		c.r.log.Info("reading column names from information_schema, which is normal with binlog_row_metadata=MINIMAL")
+		c.reader.log.Info("reading column names from information_schema, which is normal with binlog_row_metadata=MINIMAL")
 	}
 }
 
@@ -100,10 +100,10 @@ func (c *columnTracker) dropLayouts(lost, gap *gtid.Set) {
 
 // key returns the spelling under which a table is remembered.
 func (c *columnTracker) key(name TableName) TableName {
-	if !c.r.watched.fold {
+	if !c.reader.watched.fold {
 		return name
 	}
-	for _, t := range c.r.o.Tables {
+	for _, t := range c.reader.opts.Tables {
 		if strings.EqualFold(t.Schema, name.Schema) && strings.EqualFold(t.Name, name.Name) {
 			return t
 		}
@@ -112,32 +112,32 @@ func (c *columnTracker) key(name TableName) TableName {
 }
 
 func (c *columnTracker) sameSchema(a, b string) bool {
-	return a == b || c.r.watched.fold && strings.EqualFold(a, b)
+	return a == b || c.reader.watched.fold && strings.EqualFold(a, b)
 }
 
 func (c *columnTracker) watches(key TableName) bool {
-	return slices.ContainsFunc(c.r.o.Tables, func(t TableName) bool {
-		return t == key || t.IsPattern() && t.Matches([]byte(key.Schema), []byte(key.Name), c.r.watched.fold)
+	return slices.ContainsFunc(c.reader.opts.Tables, func(t TableName) bool {
+		return t == key || t.IsPattern() && t.Matches([]byte(key.Schema), []byte(key.Name), c.reader.watched.fold)
 	})
 }
 
 // invalidate drops a table's cached table map: after a rename of columns the next one has the same bytes.
 func (c *columnTracker) invalidate(key TableName) {
-	if t := c.r.watched.find([]byte(key.Schema), []byte(key.Name)); t != nil {
+	if t := c.reader.watched.find([]byte(key.Schema), []byte(key.Name)); t != nil {
 		t.columns = nil
 	}
-	if !c.r.watched.fold {
+	if !c.reader.watched.fold {
 		return
 	}
-	for _, t := range c.r.watched.matched { // lower_case_table_names=2 logs names in their original case
+	for _, t := range c.reader.watched.matched { // lower_case_table_names=2 logs names in their original case
 		if strings.EqualFold(t.name.Name, key.Name) {
 			t.columns = nil
 		}
 	}
 }
 
-// name fills a table map without names with the columns that the table had when its rows were written.
-func (c *columnTracker) name(t *event.Table) error {
+// fillNames fills a table map without names with the columns that the table had when its rows were written.
+func (c *columnTracker) fillNames(t *event.Table) error {
 	layout, err := c.layoutOf(t)
 	if err != nil {
 		return err
@@ -148,20 +148,20 @@ func (c *columnTracker) name(t *event.Table) error {
 
 // selfDescribing reports whether the server's table maps now describe their columns fully. MariaDB's never do.
 func (c *columnTracker) selfDescribing() bool {
-	s := c.r.dump.server
+	s := c.reader.dump.server
 	return s.namesColumns() && !mysqlsession.IsMariaDB(s.Version)
 }
 
 // incomplete reports whether a table's next row would need a lookup.
 func (c *columnTracker) incomplete(key TableName) bool {
 	layout := c.Current(key)
-	return layout == nil || c.r.dump.server.RowMetadata == "NO_LOG" && layout.LacksCharsets()
+	return layout == nil || c.reader.dump.server.RowMetadata == "NO_LOG" && layout.LacksCharsets()
 }
 
 func (c *columnTracker) layoutOf(t *event.Table) (ddl.Layout, error) {
 	c.Need()
 	key := c.key(TableName{Schema: t.Schema, Name: t.Name})
-	known, g := c.Current(key), c.r.group.gtid
+	known, g := c.Current(key), c.reader.current.gtid
 	for _, a := range slices.Backward(c.assumed[g]) {
 		if c.key(TableName(a.Table)) == key {
 			return c.assume(key, t, a)
@@ -175,14 +175,14 @@ func (c *columnTracker) layoutOf(t *event.Table) (ddl.Layout, error) {
 		return layout, nil
 	}
 
-	from := c.r.gtids.seen.Clone()
+	from := c.reader.gtids.seen.Clone()
 	from.Add(g)
 	results, err := c.lookUp([]TableName{key}, from)
 	if err != nil {
 		return nil, err
 	}
 	found := results[key]
-	if c.r.o.RenamedTo != nil && (errors.Is(found.err, errNoTable) || errors.Is(found.err, errTableDenied)) {
+	if c.reader.opts.RenamedTo != nil && (errors.Is(found.err, errNoTable) || errors.Is(found.err, errTableDenied)) {
 		found = cmp.Or(c.lookUpRenamed(key, from), found)
 	}
 	if found.err == nil && len(found.layout) == len(known) { // the table may have gained a long unique key
@@ -198,7 +198,7 @@ func (c *columnTracker) layoutOf(t *event.Table) (ddl.Layout, error) {
 		err = fmt.Errorf("%w, so the table was changed outside the binlog", mismatch)
 	case errors.Is(found.err, errTableDenied):
 		grant := fmt.Sprintf("GRANT SELECT ON %s.%s TO %s@'%%';",
-			QuoteName(t.Schema), QuoteName(t.Name), quote.SQL(c.r.o.Login.User))
+			QuoteName(t.Schema), QuoteName(t.Name), quote.SQL(c.reader.opts.Login.User))
 		return nil, c.halt(t, found.err, problem.Run(problem.Fix, "grant the privilege with", grant), problem.Reload)
 	case found.err != nil:
 		err = found.err
@@ -216,7 +216,7 @@ func (c *columnTracker) layoutOf(t *event.Table) (ddl.Layout, error) {
 
 // lookUpRenamed looks a table up under the name that it has got since a position. It returns nil if that fails.
 func (c *columnTracker) lookUpRenamed(key TableName, from *gtid.Set) *lookupResult {
-	now := c.key(c.r.o.RenamedTo(key))
+	now := c.key(c.reader.opts.RenamedTo(key))
 	if now == key {
 		return nil
 	}
@@ -234,8 +234,8 @@ func (c *columnTracker) assume(key TableName, t *event.Table, a ddl.Assumption) 
 	if err != nil {
 		return nil, c.halt(t, err, c.assumeHint(t, c.Current(key)))
 	}
-	c.Begin(key, c.r.group.gtid, layout)
-	c.r.log.Warn("using the columns given with --assume-columns", "table", key.String(), "gtid", c.r.openGTID())
+	c.Begin(key, c.reader.current.gtid, layout)
+	c.reader.log.Warn("using the columns given with --assume-columns", "table", key.String(), "gtid", c.reader.openGTID())
 	return layout, nil
 }
 
@@ -247,14 +247,14 @@ func (c *columnTracker) assumeHint(t *event.Table, similar ddl.Layout) problem.S
 	return problem.Run(problem.Fix,
 		"the command below contains a guess at the columns that the table had when the rows were written; "+
 			"check that guess, "+complete+"and restart with",
-		"outbox-relay run --assume-columns "+quote.Shell(c.r.openGTID()+" "+guess.String())).Restarting()
+		"outbox-relay run --assume-columns "+quote.Shell(c.reader.openGTID()+" "+guess.String())).Restarting()
 }
 
 func (c *columnTracker) halt(t *event.Table, cause error, remedy ...problem.Step) error {
 	detail := "cannot determine the column names for a row of " + quote.Terminal(t.Schema+"."+t.Name)
-	if d := &c.r.watched.dialect; !d.mariaDB && !d.mysql57 {
+	if d := &c.reader.watched.dialect; !d.mariaDB && !d.mysql57 {
 		detail += " written with binlog_row_metadata=MINIMAL"
 	}
-	halt := &SourceError{Reason: ReasonColumnsUnknown, GTID: c.r.openGTID(), Detail: detail, Err: cause}
+	halt := &SourceError{Reason: ReasonColumnsUnknown, GTID: c.reader.openGTID(), Detail: detail, Err: cause}
 	return halt.advise(remedy)
 }

@@ -33,49 +33,49 @@ type SchemaChange struct {
 	Retire func(RetiredTable)
 }
 
-// statement applies a statement of the open transaction to the remembered layouts. It also does so under
+// applyStatement applies a statement of the open transaction to the remembered layouts. It also does so under
 // binlog_row_metadata=FULL, because the setting can change at any time.
-func (c *columnTracker) statement(ev *wire.Event, q event.Query) {
-	s := c.r.loggedStatement(q)
+func (c *columnTracker) applyStatement(ev *wire.Event, q event.Query) {
+	s := c.reader.loggedStatement(q)
 	s.Truncated = ev.Big != nil
 	s.Temporary = ev.Flags&flagThreadSpecific != 0
 	effects := ddl.Effects(s)
-	if c.r.searching {
-		c.ahead.note(c.r.group.gtid, effects)
+	if c.reader.isScanner {
+		c.ddlScan.note(c.reader.current.gtid, effects)
 		return
 	}
 	var changed []TableName
 	var happened []ddl.Effect
 	for _, e := range effects {
 		table := c.key(TableName(e.Table))
-		if c.r.readBefore(table) || !c.happened(e, c.Current(table) != nil, &c.absent) {
+		if c.reader.readBefore(table) || !c.happened(e, c.Current(table) != nil, &c.absent) {
 			continue
 		}
 		happened = append(happened, e)
-		if from := c.key(TableName(e.From)); e.Kind == ddl.Rename && slices.Contains(c.r.o.Tables, from) {
-			c.r.health.renamed.Store(from, true)
+		if from := c.key(TableName(e.From)); e.Kind == ddl.Rename && slices.Contains(c.reader.opts.Tables, from) {
+			c.reader.health.renamed.Store(from, true)
 		}
 		if key := c.apply(e); key.Name != "" && c.watches(key) {
 			changed = append(changed, key)
 		}
 	}
 	for _, key := range changed {
-		c.r.updates++ // it may have rewritten the rows
+		c.reader.updates++ // it may have rewritten the rows
 		c.Recall(key)
 		if c.incomplete(key) {
 			c.schedule(key)
 		}
 	}
 	c.trimShadows()
-	c.r.reportSchemaChange(happened)
+	c.reader.reportSchemaChange(happened)
 }
 
 func (r *Reader) reportSchemaChange(effects []ddl.Effect) {
-	if r.o.SchemaChanged == nil || len(effects) == 0 {
+	if r.opts.SchemaChanged == nil || len(effects) == 0 {
 		return
 	}
 	read := r.gtids.seen.Clone()
-	read.Add(r.group.gtid)
+	read.Add(r.current.gtid)
 	renamed := map[TableName]json.RawMessage{}
 	for _, e := range effects {
 		table := TableName(e.Table)
@@ -83,8 +83,8 @@ func (r *Reader) reportSchemaChange(effects []ddl.Effect) {
 			renamed[table], _ = json.Marshal(layout) // strings, numbers and booleans cannot fail
 		}
 	}
-	r.o.SchemaChanged(SchemaChange{
-		GTID: r.group.gtid, CommitMicros: r.group.commitMicros, Read: read, FoldCase: r.watched.fold, Effects: effects,
+	r.opts.SchemaChanged(SchemaChange{
+		GTID: r.current.gtid, CommitMicros: r.current.commitMicros, Read: read, FoldCase: r.watched.fold, Effects: effects,
 		Renamed: renamed, Retire: r.retire,
 	})
 }
@@ -169,7 +169,7 @@ func (c *columnTracker) set(key TableName, layout ddl.Layout) {
 			c.shadows = append(c.shadows, key)
 		}
 	}
-	c.Begin(key, c.r.group.gtid, layout)
+	c.Begin(key, c.reader.current.gtid, layout)
 }
 
 // adoptShadows lists the unwatched tables of a loaded memory.

@@ -12,8 +12,8 @@ import (
 	"outbox-relay/internal/mysql/ddl"
 )
 
-// ahead collects the DDL between a reader's position and a lookup.
-type ahead struct {
+// ddlScan collects the DDL between a reader's position and a lookup.
+type ddlScan struct {
 	owner         *columnTracker
 	results       lookupResults
 	before, after *gtid.Set // gtid_executed around the lookup
@@ -36,7 +36,7 @@ type laterAlter struct {
 
 // scan reads the binlog from a position up to the lookup, on its own connection. It ends early once no layout can be
 // proved.
-func (a *ahead) scan(login Login, from *gtid.Set) error {
+func (a *ddlScan) scan(login Login, from *gtid.Set) error {
 	a.absent = maps.Clone(a.owner.absent)
 	a.heirs = map[TableName]heir{}
 	a.lost = map[TableName]error{}
@@ -49,10 +49,10 @@ func (a *ahead) scan(login Login, from *gtid.Set) error {
 	if len(a.heirs) == 0 || from.ContainsSet(a.after) {
 		return nil
 	}
-	r := a.owner.r
+	r := a.owner.reader
 	ctx, cancel := context.WithCancel(r.ctx)
 	defer cancel()
-	o := r.o
+	o := r.opts
 	o.Name += " looking ahead" // its own replica UUID, or the server would end the relay's dump
 	o.Login, o.Addresses, o.ServerID = login, []string{login.Address}, 0
 	o.Start = from
@@ -76,7 +76,7 @@ func (a *ahead) scan(login Login, from *gtid.Set) error {
 }
 
 // conclude sets in each result the ALTERs that lead to today's table, or the reason why they are unknown.
-func (a *ahead) conclude() {
+func (a *ddlScan) conclude() {
 	for name, result := range a.results {
 		switch h := a.heirs[name]; {
 		case result.err != nil:
@@ -89,7 +89,7 @@ func (a *ahead) conclude() {
 }
 
 // note records the effects of transaction g. a may be nil.
-func (a *ahead) note(g gtid.GTID, effects []ddl.Effect) {
+func (a *ddlScan) note(g gtid.GTID, effects []ddl.Effect) {
 	if a == nil || len(a.heirs) == 0 || !a.after.Contains(g) {
 		return
 	}
@@ -123,7 +123,7 @@ func (a *ahead) note(g gtid.GTID, effects []ddl.Effect) {
 }
 
 // replace records what a table is after an effect. The zero heir derives from no table of the lookup.
-func (a *ahead) replace(g gtid.GTID, e ddl.Effect, name TableName, h heir) {
+func (a *ddlScan) replace(g gtid.GTID, e ddl.Effect, name TableName, h heir) {
 	switch result := a.results[name]; {
 	case result == nil || result.err != nil:
 	case !a.before.Contains(g):

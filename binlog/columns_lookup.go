@@ -50,7 +50,7 @@ func (c *columnTracker) schedule(tables ...TableName) {
 }
 
 func (c *columnTracker) scheduleAll() {
-	c.schedule(slices.DeleteFunc(slices.Clone(c.r.o.Tables), TableName.IsPattern)...)
+	c.schedule(slices.DeleteFunc(slices.Clone(c.reader.opts.Tables), TableName.IsPattern)...)
 }
 
 // lookUpDue runs the scheduled lookup. A failure is reported only when a row needs the columns.
@@ -60,10 +60,10 @@ func (c *columnTracker) lookUpDue() {
 	c.template = TableName{}
 	c.lookupDue = false
 	unknown := slices.DeleteFunc(slices.Clone(due), func(t TableName) bool { return !c.incomplete(t) })
-	unknown, from := c.r.afterCatchUps(unknown)
+	unknown, from := c.reader.afterCatchUps(unknown)
 	if len(unknown) > 0 || c.mustList() {
 		if _, err := c.lookUp(unknown, from); err != nil {
-			c.r.log.Debug("cannot look up columns yet", "err", err)
+			c.reader.log.Debug("cannot look up columns yet", "err", err)
 		}
 	}
 	if template != (TableName{}) && c.Current(due[0]) != nil {
@@ -72,16 +72,16 @@ func (c *columnTracker) lookUpDue() {
 }
 
 func (c *columnTracker) mustList() bool {
-	return !c.listed && slices.ContainsFunc(c.r.o.Tables, TableName.IsPattern)
+	return !c.listed && slices.ContainsFunc(c.reader.opts.Tables, TableName.IsPattern)
 }
 
 // lookUp finds the layouts that tables had at position from, and remembers those that were unknown. The first call
 // includes all tables that match a pattern. Its error is a failure of the server or the connection.
 func (c *columnTracker) lookUp(tables []TableName, from *gtid.Set) (lookupResults, error) {
-	c.r.o.BeforeWait()
-	login := c.r.dump.conn.login()
+	c.reader.opts.BeforeWait()
+	login := c.reader.dump.conn.login()
 	failed := func(err error) error { return fmt.Errorf("looking up columns on %s: %w", login.At(), err) }
-	conn, err := Dial(c.r.ctx, login)
+	conn, err := Dial(c.reader.ctx, login)
 	if err != nil {
 		return nil, failed(err)
 	}
@@ -114,7 +114,7 @@ func (c *columnTracker) lookUp(tables []TableName, from *gtid.Set) (lookupResult
 // withMatching adds the unknown tables of patterns if they are due, and removes duplicates.
 func (c *columnTracker) withMatching(conn *Conn, tables []TableName) ([]TableName, error) {
 	if c.mustList() {
-		err := catalog.EachTable(c.r.ctx, conn.base(), lookupTimeout, func(name TableName) {
+		err := catalog.EachTable(c.reader.ctx, conn.base(), lookupTimeout, func(name TableName) {
 			if key := c.key(name); c.watches(key) && c.Current(key) == nil {
 				tables = append(tables, key)
 			}
@@ -136,15 +136,15 @@ func (c *columnTracker) remember(results lookupResults) {
 		}
 	}
 	if learned > 0 {
-		c.r.log.Info("read column names from information_schema", "tables", learned)
+		c.reader.log.Info("read column names from information_schema", "tables", learned)
 	}
 }
 
 // lookUpOnce reads today's layouts, then undoes the DDL that the binlog holds after position from.
 func (c *columnTracker) lookUpOnce(conn *Conn, tables []TableName, from *gtid.Set) (lookupResults, error) {
-	a := &ahead{owner: c, results: lookupResults{}}
+	a := &ddlScan{owner: c, results: lookupResults{}}
 	var err error
-	if a.before, err = conn.Executed(c.r.ctx, lookupTimeout); err != nil {
+	if a.before, err = conn.Executed(c.reader.ctx, lookupTimeout); err != nil {
 		return nil, err
 	}
 	for batch := range slices.Chunk(tables, lookupBatch) {
@@ -152,11 +152,11 @@ func (c *columnTracker) lookUpOnce(conn *Conn, tables []TableName, from *gtid.Se
 			return nil, err
 		}
 	}
-	if a.after, err = conn.Executed(c.r.ctx, lookupTimeout); err != nil {
+	if a.after, err = conn.Executed(c.reader.ctx, lookupTimeout); err != nil {
 		return nil, err
 	}
-	err = a.scan(c.r.dump.conn.login(), from)
-	if hole, ok := errors.AsType[*SourceError](err); ok && hole.Reason == ReasonPurged && c.r.dump.archive != nil {
+	err = a.scan(c.reader.dump.conn.login(), from)
+	if hole, ok := errors.AsType[*SourceError](err); ok && hole.Reason == ReasonPurged && c.reader.dump.archive != nil {
 		for _, result := range a.results { // the hole lies ahead, so a skip of it would not prove these columns
 			result.err = cmp.Or(result.err, fmt.Errorf("later schema changes are unknown: %s", hole.Detail))
 		}
@@ -193,12 +193,12 @@ func (c *columnTracker) describe(conn *Conn, tables []TableName, results lookupR
 		return err
 	}
 	spelled := slices.Clone(tables)
-	if c.r.watched.fold {
+	if c.reader.watched.fold {
 		for i, t := range tables {
 			spelled[i] = TableName{Schema: strings.ToLower(t.Schema), Name: strings.ToLower(t.Name)}
 		}
 	}
-	described, err := catalog.Layouts(c.r.ctx, conn.base(), lookupTimeout, spelled)
+	described, err := catalog.Layouts(c.reader.ctx, conn.base(), lookupTimeout, spelled)
 	if err != nil {
 		return err
 	}
@@ -207,7 +207,7 @@ func (c *columnTracker) describe(conn *Conn, tables []TableName, results lookupR
 		result.layout = described[i]
 		// A view has no primary key. Its columns say nothing about the rows of a table that once had its name.
 		if result.layout != nil && !slices.ContainsFunc(result.layout, func(c ddl.Column) bool { return c.PrimaryKey }) {
-			if err := catalog.RejectView(c.r.ctx, conn.base(), lookupTimeout, spelled[i]); TableMissing(err) {
+			if err := catalog.RejectView(c.reader.ctx, conn.base(), lookupTimeout, spelled[i]); TableMissing(err) {
 				result.layout = nil
 			} else if err != nil {
 				return err
@@ -226,7 +226,7 @@ func (c *columnTracker) openTables(conn *Conn, tables []TableName, results looku
 	for _, t := range tables {
 		selects = append(selects, "(SELECT 1 FROM "+QuoteName(t.Schema)+"."+QuoteName(t.Name)+" LIMIT 0)")
 	}
-	_, err := conn.Rows(c.r.ctx, lookupTimeout, strings.Join(selects, " UNION ALL "))
+	_, err := conn.Rows(c.reader.ctx, lookupTimeout, strings.Join(selects, " UNION ALL "))
 	switch {
 	case !mysqlconn.Refused(err), mysqlconn.LockConflict(err):
 		return err

@@ -42,15 +42,15 @@ func (r *Reader) connect(ctx context.Context) error {
 	}
 	clear(r.retry.fallbacks)
 	for {
-		if r.searching && r.retry.failures >= scanAttempts {
+		if r.isScanner && r.retry.failures >= scanAttempts {
 			return r.Status().LastError
 		}
-		if err := r.pause(ctx); err != nil {
+		if err := r.waitToConnect(ctx); err != nil {
 			return err
 		}
 		l := r.retry.rotation.Next(ctx)
 		delete(r.retry.fallbacks, l.At())
-		err := r.attempt(ctx, l)
+		err := r.connectTo(ctx, l)
 		if err == nil {
 			r.retry.rotation.Worked()
 			clear(r.retry.missingEarlier)
@@ -87,12 +87,12 @@ func (r *Reader) connect(ctx context.Context) error {
 // errNotAllowed ends a connection attempt while Options.Allowed returns false.
 var errNotAllowed = errors.New("a dump is not allowed now")
 
-func (r *Reader) attempt(ctx context.Context, l Login) error {
+func (r *Reader) connectTo(ctx context.Context, l Login) error {
 	c, err := Dial(ctx, l)
 	if err != nil {
 		return err
 	}
-	s, m, err := r.accept(ctx, c)
+	s, m, err := r.acceptServer(ctx, c)
 	if err == nil {
 		err = r.startDump(ctx, c, s)
 	}
@@ -103,24 +103,24 @@ func (r *Reader) attempt(ctx context.Context, l Login) error {
 	r.dump.conn = c
 	r.retry.everConnected = true
 	r.dump.streaming = false
-	r.dump.idle = Place{}
+	r.dump.lastHeartbeat = Place{}
 	// A dump that may yet be refused or fail verification must not report CaughtUp before the server has responded.
 	_, refusedBefore := r.retry.refusals[s.Address]
-	r.dump.announced = refusedBefore || r.gtids.sample.Micros != 0
+	r.dump.announcedCaughtUp = refusedBefore || r.gtids.sample.Micros != 0
 	if d := r.dump.archive; d != nil {
-		r.dump.pk = wire.NewFilePackets(&d.stream, make([]byte, r.buf.size), r.beforeRead)
+		r.dump.packets = wire.NewFilePackets(&d.stream, make([]byte, r.buf.size), r.beforeRead)
 		if m != nil {
-			r.health.publish(m.server, m.report, m.tables...)
+			r.health.publish(m.server, m.report, m.tableFindings...)
 			r.setStatus(func(s *Status) {
 				s.Problems = append(slices.Clip(s.Problems), warningArchive)
 				s.Warnings = problem.Lines(s.Problems)
 			})
 		}
-	} else if r.dump.pk = wire.NewPackets(c.Conn.Conn.Conn, r.buf.size, r.beforeRead); m != nil {
+	} else if r.dump.packets = wire.NewPackets(c.Conn.Conn.Conn, r.buf.size, r.beforeRead); m != nil {
 		r.startMonitor(ctx, m)
 	}
-	r.dump.lingered, r.dump.nextFile = 0, 0
-	r.dump.pk.Timeout = min(firstReadTimeout<<min(r.retry.failures-1, 10), maxReadTimeout)
+	r.dump.bytesAtLastWait, r.dump.nextFile = 0, 0
+	r.dump.packets.Timeout = min(firstReadTimeout<<min(r.retry.failures-1, 10), maxReadTimeout)
 	r.metrics.connects.Inc()
 	// A relay counts as ready once it is connected. If it then stopped without the columns, later DDL could hide them.
 	r.columns.connected()
@@ -146,10 +146,10 @@ func (r *Reader) attempt(ctx context.Context, l Login) error {
 	return nil
 }
 
-// accept decides whether the server can be read from the Reader's position, and adjusts the position as far as the
-// policies allow. It returns the monitor for the dump, not yet started; a scanner has none.
-func (r *Reader) accept(ctx context.Context, c *Conn) (*Server, *monitor, error) {
-	if r.searching { // the Reader that started the scan checks the server
+// acceptServer decides whether the server can be read from the Reader's position, and adjusts the position as far as
+// the policies allow. It returns the monitor for the dump, not yet started; a scanner has none.
+func (r *Reader) acceptServer(ctx context.Context, c *Conn) (*Server, *monitor, error) {
+	if r.isScanner { // the Reader that started the scan checks the server
 		s, err := c.Server(c.login().At())
 		if err == nil {
 			err = r.chooseFlavor(ctx, c, s)
@@ -206,19 +206,19 @@ func (r *Reader) accept(ctx context.Context, c *Conn) (*Server, *monitor, error)
 		r.servers.readingReplica(s.UUID, mayHaveRows)
 	}
 	return s, &monitor{
-		health: &r.health, dump: c, server: &checked, instance: instance, report: report, tables: tables,
+		health: &r.health, dump: c, server: &checked, instance: instance, report: report, tableFindings: tables,
 	}, nil
 }
 
 func (r *Reader) startMonitor(ctx context.Context, m *monitor) {
-	r.health.publish(m.server, m.report, m.tables...)
+	r.health.publish(m.server, m.report, m.tableFindings...)
 	r.dump.monitor = m
 	r.dump.review = dumpReview{previous: m.server}
-	r.dump.gate = newFilterGate(m, r.o.BeforeWait)
-	if r.retry.left == m.server.UUID {
+	r.dump.gate = newFilterGate(m, r.opts.BeforeWait)
+	if r.retry.leftForBetter == m.server.UUID {
 		m.stayUntil = time.Now().Add(switchInterval)
 	}
-	r.retry.left = gtid.UUID{}
+	r.retry.leftForBetter = gtid.UUID{}
 	m.position.Store(r.gtids.seen.Clone())
 	m.start(ctx)
 }
@@ -250,10 +250,10 @@ func (r *Reader) startDump(ctx context.Context, c *Conn, s *Server) error {
 
 // prepareDump is the last step before the request for the Reader's own dump.
 func (r *Reader) prepareDump(c *Conn) error {
-	if err := c.prepareDump(r.o.Heartbeat, r.replica.String()); err != nil {
+	if err := c.prepareDump(r.opts.Heartbeat, r.replica.String()); err != nil {
 		return err
 	}
-	if !r.o.Allowed() { // checked again: this process or the server may have been frozen while connecting
+	if !r.opts.Allowed() { // checked again: this process or the server may have been frozen while connecting
 		return errNotAllowed
 	}
 	return nil
@@ -280,22 +280,22 @@ func (c *Conn) prepareDump(heartbeat time.Duration, replicaUUID string) error {
 
 // dumpState is the replication connection. The server and the coordinates stay set after it ends.
 type dumpState struct {
-	conn      *Conn
-	pk        *wire.Packets // nil while not connected
-	archive   *archiveDump  // set if pk reads a file; conn is then idle, and there is no monitor
-	shown     *Server       // server, as Source returns it
-	monitor   *monitor      // nil in a Reader that looks ahead
-	gate      *filterGate   // nil if the server does not show its filters
-	review    dumpReview
-	server    *Server
-	file      string
-	pos       uint64
-	nextFile  uint64 // the number of the file that should follow; 0 before the dump's first
-	idle      Place  // coordinates of the last heartbeat; zero before the first
-	rotated   bool   // the last file ended with a ROTATE event
-	announced bool   // the caller knows that this connection has caught up
-	streaming bool   // something new has arrived, so the short read timeout applies
-	lingered  uint64 // bytes read when Options.Linger was last applied
+	conn              *Conn
+	packets           *wire.Packets // nil while not connected
+	archive           *archiveDump  // set if pk reads a file; conn is then idle, and there is no monitor
+	shown             *Server       // server, as Source returns it
+	monitor           *monitor      // nil in a Reader that looks ahead
+	gate              *filterGate   // nil if the server does not show its filters
+	review            dumpReview
+	server            *Server
+	file              string
+	pos               uint64
+	nextFile          uint64 // the number of the file that should follow; 0 before the dump's first
+	lastHeartbeat     Place  // coordinates of the last heartbeat; zero before the first
+	rotated           bool   // the last file ended with a ROTATE event
+	announcedCaughtUp bool   // the caller knows that this connection has caught up
+	streaming         bool   // something new has arrived, so the short read timeout applies
+	bytesAtLastWait   uint64 // bytes read when Options.Linger was last applied
 }
 
 // advance tracks the offset in the file. Offsets in event headers have 32 bits and wrap at 4 GiB; artificial events

@@ -114,7 +114,7 @@ func rank(report *servercheck.Report) servercheck.Severity {
 
 // health runs a Reader's server checks and reports their results. Its methods are safe for concurrent use.
 type health struct {
-	r      *Reader  // for its options, logger, metrics, status and server memory only
+	reader *Reader  // for its options, logger, metrics, status and server memory only
 	logged sync.Map // the entries of Options.Tables that have appeared in the binlog
 	labels []string // of the warning gauge; guarded by Reader.mu
 	// renamed has the entries of Options.Tables whose tables are known to be renamed, before or after the position.
@@ -129,7 +129,7 @@ func (h *health) inspect(c *Conn) (*Server, *servercheck.Report, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	report, err := c.checkServer(s, h.r.o.Tables, h.r.o.Primary)
+	report, err := c.checkServer(s, h.reader.opts.Tables, h.reader.opts.Primary)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -147,7 +147,7 @@ func (h *health) inspect(c *Conn) (*Server, *servercheck.Report, error) {
 func (h *health) reject(s *Server, findings []servercheck.Finding, replica bool) error {
 	for _, f := range findings {
 		if replica && f.Rules != nil && f.Severity == servercheck.Unusable {
-			h.r.servers.sawFilter(s.UUID, *f.Rules)
+			h.reader.servers.sawFilter(s.UUID, *f.Rules)
 		}
 	}
 	return unusable(s, findings)
@@ -156,7 +156,7 @@ func (h *health) reject(s *Server, findings []servercheck.Finding, replica bool)
 // inspectTables checks the watched tables. It returns an error if one of them can never have rows in the binlog.
 func (h *health) inspectTables(c *Conn, s *Server, report *servercheck.Report) ([]servercheck.Finding, error) {
 	var findings []servercheck.Finding
-	for _, t := range h.r.o.Tables {
+	for _, t := range h.reader.opts.Tables {
 		f, _, err := report.CheckTable(servercheck.On(c.base()), servercheck.Table(t))
 		if err != nil {
 			return nil, fmt.Errorf("looking for table %s at %s: %w", servercheck.Table(t), s.Address, err)
@@ -178,8 +178,8 @@ func (h *health) inspectTables(c *Conn, s *Server, report *servercheck.Report) (
 // The columnTracker records the renames that this Reader has read. Options.RenamedTo knows the earlier renames, and a
 // scan finds the later ones. The scan also accepts other DDL that replaces the table, such as DROP TABLE.
 func (r *Reader) inspectTablesAtConnect(c *Conn, s *Server, report *servercheck.Report) ([]servercheck.Finding, error) {
-	for _, t := range r.o.Tables {
-		if r.o.RenamedTo != nil && r.o.RenamedTo(t) != t {
+	for _, t := range r.opts.Tables {
+		if r.opts.RenamedTo != nil && r.opts.RenamedTo(t) != t {
 			r.health.renamed.Store(t, true)
 		}
 	}
@@ -189,8 +189,8 @@ func (r *Reader) inspectTablesAtConnect(c *Conn, s *Server, report *servercheck.
 	}
 
 	r.watched.fold = s.FoldCase // the scan compares names
-	a := &ahead{owner: &r.columns, results: lookupResults{}}
-	for _, t := range r.o.Tables {
+	a := &ddlScan{owner: &r.columns, results: lookupResults{}}
+	for _, t := range r.opts.Tables {
 		a.results[t] = &lookupResult{}
 	}
 	if a.after, err = c.Executed(r.ctx, lookupTimeout); err != nil {
@@ -244,7 +244,7 @@ func (h *health) publish(s *Server, report *servercheck.Report, more ...serverch
 		}
 	}
 	warnings := problem.Lines(problems)
-	h.r.setStatus(func(status *Status) {
+	h.reader.setStatus(func(status *Status) {
 		before = status.Warnings
 		status.Warnings, status.Problems = warnings, problems
 		status.Stale = stale
@@ -258,17 +258,17 @@ func (h *health) publish(s *Server, report *servercheck.Report, more ...serverch
 		labels = slices.Clone(h.labels)
 	})
 	for _, label := range labels { // outside the lock: a new label waits for a scrape, which may wait for the status
-		h.r.metrics.warnings.WithLabelValues(label).Set(counts[label])
+		h.reader.metrics.warnings.WithLabelValues(label).Set(counts[label])
 	}
-	h.r.metrics.replicaDelay.Set(report.Delay.Seconds())
+	h.reader.metrics.replicaDelay.Set(report.Delay.Seconds())
 	for i, text := range warnings {
 		if !slices.Contains(before, text) {
-			h.r.log.Warn("source check found a problem", "problem", quote.Terminal(problems[i].What),
+			h.reader.log.Warn("source check found a problem", "problem", quote.Terminal(problems[i].What),
 				"see", "outbox-relay status")
 		}
 	}
 	if len(before) > 0 && len(warnings) == 0 {
-		h.r.log.Info("source checks pass again", "address", s.Address)
+		h.reader.log.Info("source checks pass again", "address", s.Address)
 	}
 }
 

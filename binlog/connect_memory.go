@@ -102,7 +102,7 @@ func (r *Reader) Servers(p *gtid.Set) (json.RawMessage, error) {
 	if m.Timed.isFor(p) {
 		facts.Timed = m.Timed
 	}
-	facts.Deleted, facts.Replicated = m.Deleted, m.replicatedTimeAt(p)
+	facts.Deleted, facts.Replicated = m.Deleted, m.replicatedTimeAtLocked(p)
 	return facts.encode()
 }
 

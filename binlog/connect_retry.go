@@ -25,9 +25,9 @@ type retryState struct {
 	everConnected bool
 	spool         *spoolFailure // nil once a transaction has been read
 
-	refusals  map[string]refusal
-	fallbacks map[string]servercheck.Severity // readable servers that were passed over in the hope of a better one
-	left      gtid.UUID                       // the server whose dump has just ended with errBetterServer
+	refusals      map[string]refusal
+	fallbacks     map[string]servercheck.Severity // readable servers that were passed over in the hope of a better one
+	leftForBetter gtid.UUID                       // the server whose dump has just ended with errBetterServer
 	// missingEarlier are GTIDs that a server was seen to lack and may assign again, with no other trace. They are kept
 	// while the Reader waits for another server.
 	missingEarlier map[serverAt]*gtid.Set

@@ -70,19 +70,19 @@ type SourceError struct {
 	// Copy is set with ReasonPurged if the position was saved on another server, of which this one may be a copy.
 	Copy bool
 
-	writable bool          // the server takes writes, so waiting for another one may be in vain
-	unlogged *unloggedRows // what the server leaves out of its binlog, or nil
-	kept     problem.HintSteps
+	writable  bool          // the server takes writes, so waiting for another one may be in vain
+	unlogged  *unloggedRows // what the server leaves out of its binlog, or nil
+	hintSteps problem.HintSteps
 }
 
 // advise sets Hint from steps, and returns e.
 func (e *SourceError) advise(steps ...problem.Steps) *SourceError {
-	e.kept = problem.SetHint(&e.Hint, slices.Concat(steps...))
+	e.hintSteps = problem.SetHint(&e.Hint, slices.Concat(steps...))
 	return e
 }
 
 // Advice returns Hint as steps.
-func (e *SourceError) Advice() problem.Steps { return e.kept.StepsFor(e.Hint) }
+func (e *SourceError) Advice() problem.Steps { return e.hintSteps.StepsFor(e.Hint) }
 
 func (e *SourceError) Unwrap() error { return e.Err }
 

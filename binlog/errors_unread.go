@@ -13,11 +13,11 @@ import (
 
 // This file describes the unread rows that a skip or a policy may pass, and bounds their commit times.
 
-// lose reports that the Reader passes rows unread. A Reader that only scans passes none.
-func (r *Reader) lose(l *loss.Loss) {
-	if l != nil && !r.searching {
+// reportLoss reports that the Reader passes rows unread. A Reader that only scans passes none.
+func (r *Reader) reportLoss(l *loss.Loss) {
+	if l != nil && !r.isScanner {
 		r.rowless.nextMayHaveRows = true
-		r.o.Lost(*l)
+		r.opts.Lost(*l)
 	}
 }
 
@@ -33,7 +33,7 @@ func lossAt(commitMicros int64, detail string) *loss.Loss {
 
 // loseStatement reports that the open transaction has a statement-format write, which the policy ignores.
 func (r *Reader) loseStatement() {
-	r.lose(lossAt(r.group.commitMicros, "transaction "+r.openGTID()+
+	r.reportLoss(lossAt(r.current.commitMicros, "transaction "+r.openGTID()+
 		" has a statement-format write, whose rows are not in the binlog (source.on_statement_write: ignore)"))
 }
 
@@ -93,7 +93,7 @@ func (r *Reader) describeUnread(err error) {
 	case e.Reason == ReasonIncident: // it follows the events that it stands for
 		e.Unread = &loss.Loss{Reason: loss.Skipped, Detail: what(e.GTID), From: r.lastCommit()}
 	case e.GTID == r.openGTID() && e.Reason != ReasonUnknownXA:
-		e.Unread = lossAt(r.group.commitMicros, what("transaction "+e.GTID))
+		e.Unread = lossAt(r.current.commitMicros, what("transaction "+e.GTID))
 	default: // the rows of an XA branch are written at one time and committed at another
 		e.Unread = &loss.Loss{Reason: loss.Skipped, Detail: what("transaction " + e.GTID)}
 	}

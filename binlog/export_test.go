@@ -65,7 +65,8 @@ func Events(tables ...TableName) (take func(whole []byte) error, steps func() in
 	if err != nil {
 		return nil, nil, err
 	}
-	r.dump.server, r.gtids.target, r.dump.pk = &Server{RowMetadata: "FULL"}, new(gtid.Set), wire.NewPackets(nil, 64, nil)
+	r.dump.server, r.gtids.target = &Server{RowMetadata: "FULL"}, new(gtid.Set)
+	r.dump.packets = wire.NewPackets(nil, 64, nil)
 	count := 0
 	take = func(whole []byte) error {
 		ev := &r.buf.event
@@ -75,8 +76,8 @@ func Events(tables ...TableName) (take func(whole []byte) error, steps func() in
 		ev.Body = whole[event.HeaderSize : len(whole)-event.ChecksumSize]
 		r.dump.advance(&ev.Header)
 		tx, err := r.handle(ev)
-		if tx == nil && !r.group.open && r.pending.count >= maxPending {
-			tx = r.emitStep()
+		if tx == nil && !r.current.open && r.pending.count >= maxPending {
+			tx = r.emitPending()
 		}
 		if tx != nil {
 			count += tx.Transactions

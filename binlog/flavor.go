@@ -18,10 +18,10 @@ type flavor interface {
 	replaced(ctx context.Context, c *Conn, s *Server, report *servercheck.Report) (*gtid.Set, error)
 	// startDump requests the binlog after the Reader's position.
 	startDump(ctx context.Context, c *Conn, s *Server) error
-	// beginGroup opens a transaction at its first event.
-	beginGroup(ev *wire.Event) error
-	// rest returns the numbers that a wide group covers besides its GTID. It is called once, at the group's end.
-	rest() gtid.Range
+	// beginTx opens a transaction at its first event.
+	beginTx(ev *wire.Event) error
+	// extraNumbers returns the numbers that a wide group covers besides its GTID. It is called once, at the group's end.
+	extraNumbers() gtid.Range
 	// otherEvent handles a FORMAT_DESCRIPTION, PREVIOUS_GTIDS or INCIDENT.
 	otherEvent(ev *wire.Event) error
 	// review handles the result of a periodic check, between transactions. An error ends the dump.
@@ -64,19 +64,19 @@ func (r *Reader) chooseFlavor(ctx context.Context, c *Conn, s *Server) error {
 	switch kind := c.positionKind(s); {
 	case kind == gtid.KindMariaDB:
 		if _, same := r.flavor.(*mariaDBFlavor); !same {
-			r.flavor = &mariaDBFlavor{r: r, mismatches: map[gtid.UUID]positionChange{}}
+			r.flavor = &mariaDBFlavor{reader: r, mismatches: map[gtid.UUID]positionChange{}}
 		}
 	case kind == gtid.KindFile, r.gtids.seen.Kind() == gtid.KindFile:
-		r.flavor = &fileFlavor{r: r}
+		r.flavor = &fileFlavor{reader: r}
 	default:
 		r.flavor = mysqlFlavor{r}
 	}
 	return r.flavor.align(ctx, c, s)
 }
 
-// openGroup is the part of beginGroup that file positions and MariaDB share.
-func (r *Reader) openGroup(ev *wire.Event, id gtid.GTID) error {
-	if r.group.open {
+// openTx is the part of beginTx that file positions and MariaDB share.
+func (r *Reader) openTx(ev *wire.Event, id gtid.GTID) error {
+	if r.current.open {
 		return r.unexpectedEvent("transaction %s begins inside the previous one", id)
 	}
 	if r.dump.gate != nil && ev.ServerID != r.dump.server.id {
@@ -84,16 +84,16 @@ func (r *Reader) openGroup(ev *wire.Event, id gtid.GTID) error {
 			return err
 		}
 	}
-	r.progress()
+	r.noteStreaming()
 	r.gtids.lastGTIDEvent.GTID = id
-	r.group.begin(&r.gtids.lastGTIDEvent, ev.Timestamp)
-	r.group.known = r.gtids.seen.Contains(id)
+	r.current.begin(&r.gtids.lastGTIDEvent, ev.Timestamp)
+	r.current.resent = r.gtids.seen.Contains(id)
 	return nil
 }
 
-// pass adds numbers that carry no rows to the position. Those that the Reader has already are left out of the next
-// step, because they may belong to a prepared XA branch.
-func (r *Reader) pass(numbers *gtid.Set) {
+// addWithoutRows adds numbers that carry no rows to the position. Those that the Reader has already are left out of the
+// next step, because they may belong to a prepared XA branch.
+func (r *Reader) addWithoutRows(numbers *gtid.Set) {
 	if r.gtids.seen.ContainsSet(numbers) {
 		return
 	}

@@ -17,9 +17,9 @@ import (
 // fileFlavor reads one dump of a MySQL server by file and offset. The position holds the bytes that were read, and any
 // GTIDs among them. A transaction is named by its GTID if it has one, so its name survives the change to GTIDs.
 type fileFlavor struct {
-	r    *Reader
-	file gtid.GTID // any offset of the current file
-	next gtid.GTID // the first byte of this dump that is not accounted for
+	reader *Reader
+	file   gtid.GTID // any offset of the current file
+	next   gtid.GTID // the first byte of this dump that is not accounted for
 
 	lastFile uint64 // the number of the newest file when the dump began
 	allGTIDs bool   // the dump has passed the head of a file, so the position has every GTID before next
@@ -33,7 +33,7 @@ func (f *fileFlavor) align(ctx context.Context, c *Conn, s *Server) error {
 		return err
 	}
 	f.noteMode(s)
-	s.Executed = partOf(f.r.gtids.seen, gtid.KindMySQL) // only the offsets decide
+	s.Executed = partOf(f.reader.gtids.seen, gtid.KindMySQL) // only the offsets decide
 	s.useOffsets()
 	if binlogNumber(s.binlog.files[0].name) == 1 {
 		s.Purged = new(gtid.Set)
@@ -53,7 +53,7 @@ func (f *fileFlavor) noteMode(s *Server) {
 
 // replaced verifies the last transaction read. That reveals a reset within the second in which the file was begun.
 func (f *fileFlavor) replaced(ctx context.Context, c *Conn, s *Server, _ *servercheck.Report) (*gtid.Set, error) {
-	none, state := new(gtid.Set), &f.r.gtids
+	none, state := new(gtid.Set), &f.reader.gtids
 	if !state.hasSample() || state.location.Last.UUID.Kind() != gtid.KindFile {
 		return none, nil
 	}
@@ -69,11 +69,11 @@ func (f *fileFlavor) replaced(ctx context.Context, c *Conn, s *Server, _ *server
 }
 
 func (f *fileFlavor) startDump(ctx context.Context, c *Conn, s *Server) error {
-	r := f.r
+	r := f.reader
 	at, ok := resumeOffset(r.gtids.seen)
 	if !ok {
 		at = s.binlog.first
-		r.pass(wire.BytesBefore(at))
+		r.addWithoutRows(wire.BytesBefore(at))
 	}
 	executed, err := c.executedGTIDs(ctx, queryTimeout)
 	if err != nil {
@@ -106,48 +106,48 @@ func (f *fileFlavor) take(offset uint64) gtid.Range {
 // passTo adds the bytes before an offset, which belong to no transaction, to the position.
 func (f *fileFlavor) passTo(offset uint64) {
 	if f.file.WithOffset(offset).Number > f.next.Number {
-		f.r.pass(setOf(f.take(offset)))
+		f.reader.addWithoutRows(setOf(f.take(offset)))
 	}
 }
 
-func (f *fileFlavor) beginGroup(ev *wire.Event) error {
-	r, head := f.r, &f.r.gtids.lastGTIDEvent
+func (f *fileFlavor) beginTx(ev *wire.Event) error {
+	r, head := f.reader, &f.reader.gtids.lastGTIDEvent
 	if err := head.Parse(ev.Type, ev.Body, &r.gtids.tags); err != nil {
 		return fmt.Errorf("%w: %w", wire.ErrCorrupt, err)
 	}
-	if !r.group.open {
+	if !r.current.open {
 		f.passTo(r.dump.pos - uint64(ev.Size))
 	}
 	start := f.next
 	if head.Anonymous {
 		head.GTID = start
 	}
-	if err := r.openGroup(ev, head.GTID); err != nil {
+	if err := r.openTx(ev, head.GTID); err != nil {
 		return err
 	}
-	r.group.wide = true
+	r.current.hasExtra = true
 	if head.Anonymous {
-		r.group.originalTime = true // no other server has this name for it
+		r.current.originalTime = true // no other server has this name for it
 	} else if r.gtids.seen.Contains(start) {
-		r.group.known = true
+		r.current.resent = true
 	}
 	return nil
 }
 
-func (f *fileFlavor) rest() gtid.Range {
-	bytes := f.take(f.r.dump.pos)
-	if f.r.gtids.lastGTIDEvent.Anonymous {
+func (f *fileFlavor) extraNumbers() gtid.Range {
+	bytes := f.take(f.reader.dump.pos)
+	if f.reader.gtids.lastGTIDEvent.Anonymous {
 		bytes.First++
 	}
 	return bytes
 }
 
 func (f *fileFlavor) otherEvent(ev *wire.Event) (err error) {
-	r := f.r
+	r := f.reader
 	switch {
-	case ev.Type == event.TypeIncident && r.group.open:
-		return r.incident(ev.Body, r.openGTID(), "")
-	case r.group.open:
+	case ev.Type == event.TypeIncident && r.current.open:
+		return r.incidentHalt(ev.Body, r.openGTID(), "")
+	case r.current.open:
 		return r.unexpectedEvent("%s inside a transaction", ev.Type)
 	case ev.Type == event.TypeFormatDescription:
 		err = f.beginFile(ev.Timestamp)
@@ -155,8 +155,8 @@ func (f *fileFlavor) otherEvent(ev *wire.Event) (err error) {
 		err = f.previousGTIDs(ev)
 	default:
 		f.passTo(r.dump.pos - uint64(ev.Size))
-		if !r.gtids.seen.Contains(f.next) && !r.searching {
-			err = r.incident(ev.Body, f.next.String(), "")
+		if !r.gtids.seen.Contains(f.next) && !r.isScanner {
+			err = r.incidentHalt(ev.Body, f.next.String(), "")
 		}
 	}
 	if err == nil {
@@ -166,7 +166,7 @@ func (f *fileFlavor) otherEvent(ev *wire.Event) (err error) {
 }
 
 func (f *fileFlavor) beginFile(created uint32) error {
-	r := f.r
+	r := f.reader
 	at, err := offsetOf(r.dump.file, r.dump.pos)
 	if err != nil {
 		return err
@@ -178,7 +178,7 @@ func (f *fileFlavor) beginFile(created uint32) error {
 		return errFileOrder // the last file was not closed, and not by an earlier crash: a reset has removed it
 	}
 	if f.file != (gtid.GTID{}) && r.dump.rotated && r.watched.format.Created != 0 { // 0 after a mere rotation
-		r.lose(&loss.Loss{
+		r.reportLoss(&loss.Loss{
 			Reason: loss.Purged, From: r.lastCommit(),
 			Detail: fmt.Sprintf("the server at %s rotated to %s, but created that file again at a start; "+
 				"the first one was removed, unless it crashed while rotating", r.dump.server.Address, r.dump.file),
@@ -204,16 +204,16 @@ func (f *fileFlavor) previousGTIDs(ev *wire.Event) (err error) {
 	if err != nil {
 		return fmt.Errorf("%w: %w", wire.ErrCorrupt, err)
 	}
-	if f.r.dump.archive == nil {
-		previous.AddSet(f.r.dump.server.purgedGTIDs) // those of a restored backup are in no file
+	if f.reader.dump.archive == nil {
+		previous.AddSet(f.reader.dump.server.purgedGTIDs) // those of a restored backup are in no file
 	}
-	f.r.pass(previous)
+	f.reader.addWithoutRows(previous)
 	f.allGTIDs = true
 	return nil
 }
 
 func (f *fileFlavor) review(s *Server) error {
-	r := f.r
+	r := f.reader
 	f.noteMode(s)
 	if f.canChangeOver() {
 		f.changeOver()
@@ -234,20 +234,20 @@ func (f *fileFlavor) canChangeOver() bool {
 		file, _ := gtid.GTID{Number: number}.Offset()
 		return binlogNumber(file) >= f.gtidFile
 	}
-	for _, b := range f.r.xa.branches {
+	for _, b := range f.reader.xa.branches {
 		for _, g := range b.prepared {
 			if g.UUID.Kind() == gtid.KindFile && !reached(g.First) {
 				return false
 			}
 		}
 	}
-	return f.gtidFile != 0 && f.allGTIDs && reached(f.next.Number) && !f.r.gtids.seen.Contains(f.next)
+	return f.gtidFile != 0 && f.allGTIDs && reached(f.next.Number) && !f.reader.gtids.seen.Contains(f.next)
 }
 
 // changeOver ends the dump, so that the next one is by GTID. The caller's position gains every byte instead of losing
 // those it has, so whatever it has passed stays passed.
 func (f *fileFlavor) changeOver() {
-	r := f.r
+	r := f.reader
 	r.pending.add(gtid.Range{UUID: f.next.UUID, Tag: f.next.Tag, First: 1, Last: gtid.MaxNumber})
 	r.gtids.seen = partOf(r.gtids.seen, gtid.KindMySQL)
 	place := &r.gtids.location

@@ -206,8 +206,8 @@ func (c *Conn) sameFile(ctx context.Context, s *Server, position *gtid.Set, file
 	return nil
 }
 
-// bind ties a position of file offsets to the binlog of s. It leaves other positions as they are.
-func (c *Conn) bind(ctx context.Context, s *Server, position *gtid.Set) error {
+// tieToBinlog ties a position of file offsets to the binlog of s. It leaves other positions as they are.
+func (c *Conn) tieToBinlog(ctx context.Context, s *Server, position *gtid.Set) error {
 	at, ok := resumeOffset(position)
 	if !ok || at.Number < s.binlog.first.Number {
 		return nil

@@ -20,7 +20,7 @@ import (
 // before it, such as a prepared XA branch or a replica's own write. So the dump is requested by offset, from a point
 // before which everything was read, and the Reader skips the transactions that it has.
 type mariaDBFlavor struct {
-	r *Reader
+	reader *Reader
 	// mismatches are the lost and gap sets that only a dump of a server could reveal. The next connect applies them.
 	mismatches map[gtid.UUID]positionChange
 	incident   string // coordinates of the incident at which the last dump ended
@@ -41,12 +41,12 @@ func (f *mariaDBFlavor) align(ctx context.Context, c *Conn, s *Server) error {
 	if err := f.alignDomains(s); err != nil {
 		return err
 	}
-	if !f.r.searching {
+	if !f.reader.isScanner {
 		if err := f.checkNode(ctx, c, s); err != nil {
 			return err
 		}
 	}
-	s.Executed = s.withPredecessors(f.r.gtids.seen)
+	s.Executed = s.withPredecessors(f.reader.gtids.seen)
 	if gap := f.mismatches[s.UUID].gap; gap != nil {
 		s.Purged.AddSet(gap)
 	}
@@ -57,13 +57,13 @@ func (f *mariaDBFlavor) replaced(
 	ctx context.Context, c *Conn, s *Server, report *servercheck.Report,
 ) (*gtid.Set, error) {
 	f.filtered = report.Filtered()
-	lost, err := f.r.reusedGTIDs(ctx, c, s, report)
-	lost.AddSet(gtid.Intersect(f.r.gtids.seen, f.mismatches[s.UUID].lost))
+	lost, err := f.reader.reusedGTIDs(ctx, c, s, report)
+	lost.AddSet(gtid.Intersect(f.reader.gtids.seen, f.mismatches[s.UUID].lost))
 	return lost, err
 }
 
 func (f *mariaDBFlavor) startDump(ctx context.Context, c *Conn, s *Server) error {
-	r := f.r
+	r := f.reader
 	delete(f.mismatches, s.UUID)
 	offset := uint64(wire.FileStart)
 	file, before, err := f.afterTornFile(ctx, c, s)
@@ -97,7 +97,7 @@ func (f *mariaDBFlavor) startAfter(before *gtid.Set) {
 // stateAtPlace returns the last GTID of each domain before the Reader's last coordinates, or nil if the server has no
 // event there.
 func (f *mariaDBFlavor) stateAtPlace(ctx context.Context, c *Conn, s *Server) (*gtid.Set, error) {
-	place := f.r.gtids.location
+	place := f.reader.gtids.location
 	if place.Server != s.UUID || place.File == "" || place.Position > math.MaxUint32 {
 		return nil, nil
 	}
@@ -121,7 +121,7 @@ func (f *mariaDBFlavor) endsAtPlace(ctx context.Context, c *Conn, s *Server, pos
 
 // beforePlace returns the transactions before the Reader's last coordinates, or nil if the dump cannot start there.
 func (f *mariaDBFlavor) beforePlace(ctx context.Context, c *Conn, s *Server) (*gtid.Set, error) {
-	place, seen := f.r.gtids.location, f.r.gtids.seen
+	place, seen := f.reader.gtids.location, f.reader.gtids.seen
 	before, err := f.stateAtPlace(ctx, c, s)
 	if before == nil || !seen.ContainsSet(before) {
 		return nil, err
@@ -143,8 +143,8 @@ func (f *mariaDBFlavor) beforePlace(ctx context.Context, c *Conn, s *Server) (*g
 
 // firstFile returns the newest file before which everything was read, and the transactions before it.
 func (f *mariaDBFlavor) firstFile(ctx context.Context, c *Conn, s *Server) (string, *gtid.Set, error) {
-	place, seen := f.r.gtids.location, f.r.gtids.seen
-	file, _, err := c.lastFile(ctx, func(file string) (bool, error) {
+	place, seen := f.reader.gtids.location, f.reader.gtids.seen
+	file, _, err := c.newestFileWhere(ctx, func(file string) (bool, error) {
 		if place.Server == s.UUID && place.File != "" && binlogNumber(file) > binlogNumber(place.File) {
 			return false, nil // the lists do not show a GTID that was used twice
 		}
@@ -172,25 +172,25 @@ func (f *mariaDBFlavor) indexOf(u gtid.UUID) int {
 	return len(f.logged) - 1
 }
 
-// mariaDBEvent handles the event types that only MariaDB has.
-func (r *Reader) mariaDBEvent(ev *wire.Event) (*Transaction, error) {
+// handleMariaDBEvent handles the event types that only MariaDB has.
+func (r *Reader) handleMariaDBEvent(ev *wire.Event) (*Transaction, error) {
 	f, ok := r.flavor.(*mariaDBFlavor)
 	if !ok {
 		return nil, r.unknownUnlessIgnorable(ev)
 	}
 	switch ev.Type {
 	case event.TypeMariaDBGTID:
-		return nil, f.beginGroup(ev)
+		return nil, f.beginTx(ev)
 	case event.TypeQueryCompressed:
-		return r.query(ev)
+		return r.handleQuery(ev)
 	case event.TypeWriteRowsCompressed, event.TypeUpdateRowsCompressed, event.TypeDeleteRowsCompressed:
-		return nil, r.rows(ev)
+		return nil, r.handleRows(ev)
 	}
 	return nil, ev.Skip()
 }
 
-func (f *mariaDBFlavor) beginGroup(ev *wire.Event) error {
-	r, g := f.r, &f.r.group
+func (f *mariaDBFlavor) beginTx(ev *wire.Event) error {
+	r, g := f.reader, &f.reader.current
 	if ev.Type != event.TypeMariaDBGTID {
 		return r.unexpectedEvent("%s in a binlog of MariaDB", ev.Type)
 	}
@@ -198,7 +198,7 @@ func (f *mariaDBFlavor) beginGroup(ev *wire.Event) error {
 	if err != nil {
 		return fmt.Errorf("%w: %w", wire.ErrCorrupt, err)
 	}
-	if err := r.openGroup(ev, head.GTID); err != nil {
+	if err := r.openTx(ev, head.GTID); err != nil {
 		return err
 	}
 	g.begun = !head.Standalone
@@ -211,13 +211,13 @@ func (f *mariaDBFlavor) beginGroup(ev *wire.Event) error {
 		}
 	}
 	f.logged[i].Number = max(f.logged[i].Number, g.gtid.Number)
-	g.known = g.known || head.Unapplied
+	g.resent = g.resent || head.Unapplied
 	return nil
 }
 
 // checkJump examines an open group that does not follow the last one of its server by number. last is 0 for none.
 func (f *mariaDBFlavor) checkJump(last int64) error {
-	r, id := f.r, f.r.group.gtid
+	r, id := f.reader, f.reader.current.gtid
 	var below, newest int64 // the highest numbers of this server in the position: before id, and of all
 	for g := range r.gtids.seen.Ranges() {
 		if g.UUID != id.UUID {
@@ -241,8 +241,8 @@ func (f *mariaDBFlavor) checkJump(last int64) error {
 			stepsNewPosition.After("then "))
 	}
 	f.jumped = gtid.Range{UUID: id.UUID, First: below + 1, Last: id.Number - 1}
-	r.group.wide = f.jumped.First <= f.jumped.Last
-	if r.group.known {
+	r.current.hasExtra = f.jumped.First <= f.jumped.Last
+	if r.current.resent {
 		return nil
 	}
 	if mismatch := f.mismatchBefore(id, last, below); mismatch != (positionChange{}) {
@@ -256,11 +256,11 @@ func (f *mariaDBFlavor) checkJump(last int64) error {
 func (f *mariaDBFlavor) mismatchBefore(id gtid.GTID, logged, read int64) (mismatch positionChange) {
 	switch {
 	case f.followsUnlogged(id, logged):
-		if newest := newestByDomain(f.r.gtids.seen)[domainOf(id.UUID)].Number; newest > 0 && newest+1 < id.Number {
+		if newest := newestByDomain(f.reader.gtids.seen)[domainOf(id.UUID)].Number; newest > 0 && newest+1 < id.Number {
 			mismatch.gap = setOf(gtid.Range{UUID: id.UUID, First: newest + 1, Last: id.Number - 1})
 		}
 	case logged > 0 && read > logged: // the server lost them, and is the primary again
-		lost := gtid.Minus(setOf(gtid.Range{UUID: id.UUID, First: logged + 1, Last: read}), f.r.dump.server.Purged)
+		lost := gtid.Minus(setOf(gtid.Range{UUID: id.UUID, First: logged + 1, Last: read}), f.reader.dump.server.Purged)
 		if !lost.IsEmpty() {
 			mismatch.lost = lost
 		}
@@ -268,21 +268,21 @@ func (f *mariaDBFlavor) mismatchBefore(id gtid.GTID, logged, read int64) (mismat
 	return mismatch
 }
 
-func (f *mariaDBFlavor) rest() gtid.Range { return f.jumped }
+func (f *mariaDBFlavor) extraNumbers() gtid.Range { return f.jumped }
 
 // otherEvent halts at an incident after the position. An incident has no GTID, so the operator skips it by removing the
 // file from coordinates that lie right before it. The dump ends once more if these have yet to reach the caller.
 func (f *mariaDBFlavor) otherEvent(ev *wire.Event) error {
-	r, place := f.r, &f.r.gtids.location
+	r, place := f.reader, &f.reader.gtids.location
 	switch {
 	case ev.Type == event.TypeFormatDescription && r.watched.format.Created != 0: // 0 after a mere rotation
 		f.atStartup = slices.Clone(f.logged)
 		return nil
 	case ev.Type != event.TypeIncident:
 		return ev.Skip()
-	case r.group.open:
-		return r.incident(ev.Body, r.openGTID(), "")
-	case f.beforePosition(), r.searching:
+	case r.current.open:
+		return r.incidentHalt(ev.Body, r.openGTID(), "")
+	case f.beforePosition(), r.isScanner:
 		return nil
 	case place.File == "" && place.Server == r.dump.server.UUID:
 		r.log.Warn("skipping an incident event at the position that the operator set", "at", r.coordinates())
@@ -290,7 +290,7 @@ func (f *mariaDBFlavor) otherEvent(ev *wire.Event) error {
 	}
 	r.dump.pos -= uint64(ev.Size)
 	if f.incident == r.coordinates() {
-		return r.incident(ev.Body, "", f.incident)
+		return r.incidentHalt(ev.Body, "", f.incident)
 	}
 	f.incident = r.coordinates()
 	for g := range r.committed().Ranges() { // a step without ranges would not be stored
@@ -302,10 +302,10 @@ func (f *mariaDBFlavor) otherEvent(ev *wire.Event) error {
 
 // beforePosition reports whether the dump has yet to reach a transaction that was read before.
 func (f *mariaDBFlavor) beforePosition() bool {
-	read := gtid.Minus(f.r.gtids.seen, f.r.dump.server.Purged)
-	if f.r.dump.archive != nil { // all of it is purged, so only the file shows which servers it may hold
+	read := gtid.Minus(f.reader.gtids.seen, f.reader.dump.server.Purged)
+	if f.reader.dump.archive != nil { // all of it is purged, so only the file shows which servers it may hold
 		for _, g := range f.logged {
-			read.AddSet(gtid.Intersect(f.r.gtids.seen, generatedBy(g.UUID)))
+			read.AddSet(gtid.Intersect(f.reader.gtids.seen, generatedBy(g.UUID)))
 		}
 	}
 	for _, g := range newestByDomain(read) {
@@ -317,7 +317,7 @@ func (f *mariaDBFlavor) beforePosition() bool {
 }
 
 func (f *mariaDBFlavor) review(s *Server) error {
-	r := f.r
+	r := f.reader
 	now := &Server{Executed: s.withPredecessors(r.gtids.seen), Purged: f.withoutDeleted(s.Purged)}
 	return r.dump.review.review(now, r.gtids.seen, r.dump.file, r.dump.pos)
 }

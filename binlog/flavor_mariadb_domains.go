@@ -51,15 +51,15 @@ func (f *mariaDBFlavor) listBefore(ctx context.Context, c *Conn, file string) (*
 // alignDomains finds the entries of deleted domains. One that is in use again is known only from memory.
 func (f *mariaDBFlavor) alignDomains(s *Server) error {
 	f.deleted = new(gtid.Set)
-	if server := f.r.gtids.location.Server; server == s.UUID || server == (gtid.UUID{}) {
-		f.deleted = sameEntries(s.Purged, f.r.servers.deletedDomains())
+	if server := f.reader.gtids.location.Server; server == s.UUID || server == (gtid.UUID{}) {
+		f.deleted = sameEntries(s.Purged, f.reader.servers.deletedDomains())
 	}
 	s.Purged = gtid.Minus(s.Purged, f.deleted)
 	if s.deleted != nil {
 		f.deleted.AddSet(s.deleted)
 	}
 	// No position would do: one with these numbers is ahead of the server, and one without them has a gap.
-	if ahead := gtid.Minus(s.Purged, s.Executed); !ahead.IsEmpty() && !f.r.searching {
+	if ahead := gtid.Minus(s.Purged, s.Executed); !ahead.IsEmpty() && !f.reader.isScanner {
 		halt := &SourceError{
 			Reason: ReasonGTIDOrder, Retry: true,
 			Detail: fmt.Sprintf("the sequence numbers of the server at %s went back: it will assign %s again, "+
@@ -76,11 +76,11 @@ func (f *mariaDBFlavor) alignDomains(s *Server) error {
 // deletedPart returns the part of the position that is in domains which s has deleted. It adds to s.Purged what the
 // Reader had not read of such domains.
 func (f *mariaDBFlavor) deletedPart(ctx context.Context, c *Conn, s *Server) (*gtid.Set, error) {
-	seen, place := f.r.gtids.seen, f.r.gtids.location
+	seen, place := f.reader.gtids.seen, f.reader.gtids.location
 	absent := absentDomains(seen, s.Executed)
 	deleted := gtid.Intersect(absent, s.deleted)
 	if s.deleted != nil {
-		unread := gtid.Minus(gtid.Minus(s.deleted, seen), sameEntries(s.deleted, f.r.servers.deletedDomains()))
+		unread := gtid.Minus(gtid.Minus(s.deleted, seen), sameEntries(s.deleted, f.reader.servers.deletedDomains()))
 		if place.Server != s.UUID || place.File == "" || binlogNumber(place.File) >= binlogNumber(s.oldestFile) {
 			unread.Subtract(absentDomains(unread, seen)) // these ended before the position
 		}

@@ -78,9 +78,9 @@ func ServersAfterMove(stored json.RawMessage, s *Server, position *gtid.Set) jso
 
 // checkNode refuses a position whose numbers may name other transactions on s.
 func (f *mariaDBFlavor) checkNode(ctx context.Context, c *Conn, s *Server) error {
-	seen, place := f.r.gtids.seen, f.r.gtids.location
+	seen, place := f.reader.gtids.seen, f.reader.gtids.location
 	var origin string
-	switch node := f.r.servers.tiedElsewhere(s, seen); {
+	switch node := f.reader.servers.tiedElsewhere(s, seen); {
 	case seen.IsEmpty():
 		return nil
 	case node != nil:

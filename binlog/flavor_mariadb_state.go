@@ -189,8 +189,8 @@ func (f *mariaDBFlavor) afterTornFile(ctx context.Context, c *Conn, s *Server) (
 		return "", nil, nil
 	}
 	before, err := f.listBefore(ctx, c, file)
-	if err == nil && !f.r.gtids.seen.ContainsSet(before) {
-		missing := gtid.Minus(before, f.r.gtids.seen)
+	if err == nil && !f.reader.gtids.seen.ContainsSet(before) {
+		missing := gtid.Minus(before, f.reader.gtids.seen)
 		err = &SourceError{
 			Reason: ReasonServerRefused, Missing: missing, Retry: true,
 			Detail: fmt.Sprintf("%s of the server at %s is cut off and is missing %s", f.torn.File, s.Address, missing),
@@ -229,15 +229,15 @@ func (f *mariaDBFlavor) followsUnlogged(id gtid.GTID, previous int64) bool {
 			newest = max(newest, g.Number)
 		}
 	}
-	if d := f.r.dump.archive; d != nil && newest+1 < id.Number {
-		if _, origin := id.UUID.Domain(); d.file.ServerID != origin && d.file.ServerID != f.r.dump.server.id {
+	if d := f.reader.dump.archive; d != nil && newest+1 < id.Number {
+		if _, origin := id.UUID.Domain(); d.file.ServerID != origin && d.file.ServerID != f.reader.dump.server.id {
 			if newest == 0 || d.file.contents == nil || d.file.contents.sequenceJumps < 2 {
 				return true
 			}
-			f.r.loseFiltered(d)
+			f.reader.loseFiltered(d)
 			return false
 		}
 	}
 	firstSinceStartup := previous == 0 || slices.Contains(f.atStartup, gtid.GTID{UUID: id.UUID, Number: previous})
-	return newest == 0 || firstSinceStartup && newest+1 < id.Number && !f.filtered && !f.r.searching
+	return newest == 0 || firstSinceStartup && newest+1 < id.Number && !f.filtered && !f.reader.isScanner
 }

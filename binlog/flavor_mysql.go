@@ -14,31 +14,31 @@ import (
 )
 
 // mysqlFlavor reads a MySQL server by GTID. Its state is Reader.gtids.
-type mysqlFlavor struct{ r *Reader }
+type mysqlFlavor struct{ reader *Reader }
 
 func (mysqlFlavor) align(context.Context, *Conn, *Server) error { return nil }
 
-// rest is never called: a GTID of MySQL covers no other numbers.
-func (mysqlFlavor) rest() gtid.Range { return gtid.Range{} }
+// extraNumbers is never called: a GTID of MySQL covers no other numbers.
+func (mysqlFlavor) extraNumbers() gtid.Range { return gtid.Range{} }
 
 func (f mysqlFlavor) replaced(ctx context.Context, c *Conn, s *Server, report *servercheck.Report) (*gtid.Set, error) {
-	return f.r.reusedGTIDs(ctx, c, s, report)
+	return f.reader.reusedGTIDs(ctx, c, s, report)
 }
 
 func (f mysqlFlavor) otherEvent(ev *wire.Event) error {
 	if ev.Type == event.TypeIncident {
-		return f.r.incident(ev.Body, f.r.openGTID(), "")
+		return f.reader.incidentHalt(ev.Body, f.reader.openGTID(), "")
 	}
 	return ev.Skip()
 }
 
 func (f mysqlFlavor) review(s *Server) error {
-	d := &f.r.dump
-	return d.review.review(s, f.r.gtids.seen, d.file, d.pos)
+	d := &f.reader.dump
+	return d.review.review(s, f.reader.gtids.seen, d.file, d.pos)
 }
 
 func (f mysqlFlavor) startDump(ctx context.Context, c *Conn, s *Server) (err error) {
-	r := f.r
+	r := f.reader
 	if r.gtids.unreadFile, err = r.firstUnreadFile(ctx, c, s); err != nil {
 		return err
 	}
@@ -46,7 +46,7 @@ func (f mysqlFlavor) startDump(ctx context.Context, c *Conn, s *Server) (err err
 	if err != nil {
 		return err
 	}
-	r.lose(anonymous)
+	r.reportLoss(anonymous)
 	r.retry.gtidsOff = false
 	exclude := r.gtids.seen
 	r.gtids.resending = r.gtids.startFile != ""
@@ -67,16 +67,16 @@ func (f mysqlFlavor) startDump(ctx context.Context, c *Conn, s *Server) (err err
 	return c.requestDump(r.serverID, exclude)
 }
 
-func (f mysqlFlavor) beginGroup(ev *wire.Event) error {
-	r := f.r
+func (f mysqlFlavor) beginTx(ev *wire.Event) error {
+	r := f.reader
 	g := &r.gtids.lastGTIDEvent
 	if err := g.Parse(ev.Type, ev.Body, &r.gtids.tags); err != nil {
 		return fmt.Errorf("%w: %w", wire.ErrCorrupt, err)
 	}
 	if g.Anonymous {
-		return r.stop(ReasonGTIDMode, "the binlog holds a transaction without GTID at "+r.coordinates(), hintAnonymous, nil)
+		return r.halt(ReasonGTIDMode, "the binlog holds a transaction without GTID at "+r.coordinates(), hintAnonymous, nil)
 	}
-	if r.group.open {
+	if r.current.open {
 		return r.unexpectedEvent("transaction %s begins inside the previous one", g.GTID)
 	}
 	if r.dump.gate != nil && g.GTID.UUID != r.dump.server.UUID {
@@ -84,16 +84,16 @@ func (f mysqlFlavor) beginGroup(ev *wire.Event) error {
 			return err
 		}
 	}
-	r.progress()
-	r.group.begin(g, ev.Timestamp)
+	r.noteStreaming()
+	r.current.begin(g, ev.Timestamp)
 	if g.ImmediateCommit == 0 { // MySQL 5.7: the header's time is reliable on the server that generated the GTID
-		r.group.originalTime = g.GTID.UUID == r.dump.server.UUID && mysqlsession.IsMySQL57(r.dump.server.Version)
+		r.current.originalTime = g.GTID.UUID == r.dump.server.UUID && mysqlsession.IsMySQL57(r.dump.server.Version)
 	}
 	if r.gtids.sample.Micros != 0 && g.GTID == r.gtids.sample.Last {
-		r.group.known = true
+		r.current.resent = true
 		return r.compareSample()
 	}
-	r.group.known = r.gtids.resending && r.gtids.seen.Contains(g.GTID)
+	r.current.resent = r.gtids.resending && r.gtids.seen.Contains(g.GTID)
 	return nil
 }
 

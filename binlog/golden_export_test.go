@@ -29,10 +29,10 @@ type GoldenHalt struct {
 
 // GoldenHalts returns the halts of a Reader that has read some transactions from s, and is in the next one.
 func GoldenHalts(s *Server, read, next *gtid.Set, commitMicros int64) []GoldenHalt {
-	r := &Reader{o: Options{SpoolDir: "/var/lib/outbox-relay"}}
+	r := &Reader{opts: Options{SpoolDir: "/var/lib/outbox-relay"}}
 	r.dump.conn, r.dump.file, r.dump.pos, r.retry.corrupt = new(Conn), "binlog.000042", 81_920, 3
-	r.group.open, r.group.commitMicros = true, commitMicros
-	r.group.gtid, _ = gtid.Parse(s.UUID.String() + ":5001")
+	r.current.open, r.current.commitMicros = true, commitMicros
+	r.current.gtid, _ = gtid.Parse(s.UUID.String() + ":5001")
 	r.gtids.seen, r.gtids.location.Server = read, gtid.UUID{0x7a, 0x1c}
 	primary := new(servercheck.Report)
 
@@ -44,7 +44,7 @@ func GoldenHalts(s *Server, read, next *gtid.Set, commitMicros int64) []GoldenHa
 		return classify(&wire.ServerError{Code: code, Text: text}, s.Address, "relay")
 	}
 	table := &event.Table{Schema: "shop", Name: "outbox", Columns: []event.Column{{Type: event.ColumnLong}}}
-	columns := &columnTracker{r: r}
+	columns := &columnTracker{reader: r}
 	const lostEvents = "\x01\x00\x1ferror writing to the binary log"
 
 	halts := []GoldenHalt{
@@ -57,11 +57,11 @@ func GoldenHalts(s *Server, read, next *gtid.Set, commitMicros int64) []GoldenHa
 		{"The user may not read the binlog", refusal(codeNoPrivilege, "Access denied")},
 		{"The server ends the dump", refusal(codeSourceFatal, "binlog truncated in the middle of event")},
 		{"A transaction has no GTID", refusal(codeSourceFatal, "Cannot replicate anonymous transaction")},
-		{"The server reports an incident", r.incident([]byte(lostEvents), r.openGTID(), "")},
-		{"An XA branch is unknown", r.unknownBranch(r.group.gtid, event.XABranch{GTRID: "a"}, "<what happened>")},
-		{"The binlog is corrupt", r.unreadable(wire.ErrCorrupt)},
-		{"The compression level is too high", r.unreadable(&wire.WindowError{})},
-		{"An event is unknown", r.unreadable(event.ErrNewer)},
+		{"The server reports an incident", r.incidentHalt([]byte(lostEvents), r.openGTID(), "")},
+		{"An XA branch is unknown", r.unknownBranch(r.current.gtid, event.XABranch{GTRID: "a"}, "<what happened>")},
+		{"The binlog is corrupt", r.unreadableHalt(wire.ErrCorrupt)},
+		{"The compression level is too high", r.unreadableHalt(&wire.WindowError{})},
+		{"An event is unknown", r.unreadableHalt(event.ErrNewer)},
 		{"A transaction does not fit into the spool", r.classifyRead(rowbuf.ErrSpoolFull)},
 		{"The spool's disk is full", r.spoolDiskHalt(&fs.PathError{Op: "write", Path: "/var/lib/outbox-relay/spool",
 			Err: syscall.ENOSPC})},

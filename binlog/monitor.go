@@ -40,7 +40,7 @@ type monitor struct {
 	cancel   context.CancelCauseFunc
 	done     sync.WaitGroup
 
-	latest   atomic.Pointer[Server]              // the newest state that the Reader has not yet taken
+	newState atomic.Pointer[Server]              // the newest state that the Reader has not yet taken
 	position atomic.Pointer[gtid.Set]            // what the Reader had read at its last review
 	rival    atomic.Pointer[servercheck.Finding] // from watchRivals, or nil
 
@@ -49,20 +49,20 @@ type monitor struct {
 	usedAt time.Time
 
 	// Owned by run.
-	address   *AddressWatch
-	stateAt   time.Time // no state that the Reader has got was requested later
-	report    *servercheck.Report
-	tables    []servercheck.Finding
-	tablesDue time.Time
-	stayUntil time.Time // no better server is looked for before then
+	addressWatch  *AddressWatch
+	stateAt       time.Time // no state that the Reader has got was requested later
+	report        *servercheck.Report
+	tableFindings []servercheck.Finding
+	tablesDue     time.Time
+	stayUntil     time.Time // no better server is looked for before then
 }
 
 func (m *monitor) start(ctx context.Context) {
 	m.ctx, m.cancel = context.WithCancelCause(ctx)
 	m.stateAt = time.Now()
-	m.address = WatchAddress(m.ctx, m.dump.login(), m.instance, m.health.moveInterval)
+	m.addressWatch = WatchAddress(m.ctx, m.dump.login(), m.instance, m.health.moveInterval)
 	m.done.Go(m.run)
-	if len(m.health.r.o.Addresses) > 1 {
+	if len(m.health.reader.opts.Addresses) > 1 {
 		m.done.Go(m.watchRivals)
 	}
 }
@@ -72,7 +72,7 @@ func (m *monitor) stop() error {
 	m.cancel(nil) // also closes conn
 	m.done.Wait()
 	m.withdrawCheck()
-	m.address.Stop()
+	m.addressWatch.Stop()
 	if why := context.Cause(m.ctx); !errors.Is(why, context.Canceled) {
 		return why
 	}
@@ -86,7 +86,7 @@ func (m *monitor) endDump(why error) {
 }
 
 func (m *monitor) run() {
-	o := &m.health.r.o
+	o := &m.health.reader.opts
 	period := int(min(max(o.Heartbeat, roleInterval), maxCheckInterval) / roleInterval)
 	for tick, failures := 1, 0; backoff.Sleep(m.ctx, roleInterval) == nil; tick++ {
 		if m.borrowCheck() {
@@ -95,11 +95,11 @@ func (m *monitor) run() {
 		}
 		if tick%period != 0 {
 			if o.Primary {
-				m.endDumpFor(m.use(m.checkRole))
+				m.endDumpFor(m.withConn(m.checkRole))
 			}
 			continue
 		}
-		err := m.use(m.check)
+		err := m.withConn(m.check)
 		m.endDumpFor(err)
 		if m.ctx.Err() != nil {
 			return
@@ -107,9 +107,9 @@ func (m *monitor) run() {
 		if err == nil {
 			failures = 0
 			m.health.publish(m.server, m.report, m.findings()...)
-			m.seekBetter()
+			m.switchIfBetter()
 		} else if failures++; failures == failedChecksToWarn {
-			m.health.publish(m.server, m.report, append(slices.Clone(m.tables), servercheck.Finding{
+			m.health.publish(m.server, m.report, append(slices.Clone(m.tableFindings), servercheck.Finding{
 				Name: findingUnchecked, Severity: servercheck.Warning,
 				Detail: "the periodic checks of the server are failing: " + err.Error(),
 				Remedy: "make sure that the relay's user can open another connection to this server", Err: err,
@@ -122,7 +122,7 @@ func (m *monitor) run() {
 // notices a dead server by itself. The exception is a primary that shuts down, which keeps its dumps open for seconds.
 func (m *monitor) endDumpFor(err error) {
 	var readOnly *notPrimaryError
-	primary := m.health.r.o.Primary
+	primary := m.health.reader.opts.Primary
 	switch {
 	case isPermanent(err), errors.As(err, &readOnly), errors.Is(err, mysqlconn.ErrOtherServer):
 		m.endDump(err)
@@ -131,8 +131,8 @@ func (m *monitor) endDumpFor(err error) {
 	}
 }
 
-// use calls f with the monitor's connection, which it opens if needed and closes after an error.
-func (m *monitor) use(f func(*Conn) error) (err error) {
+// withConn calls f with the monitor's connection, which it opens if needed and closes after an error.
+func (m *monitor) withConn(f func(*Conn) error) (err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if err := m.ctx.Err(); err != nil {
@@ -162,7 +162,9 @@ func (m *monitor) disconnectUnused() {
 	}
 }
 
-func (m *monitor) checkRole(c *Conn) error { return c.checkRole(m.ctx, m.server, m.health.r.o.Primary) }
+func (m *monitor) checkRole(c *Conn) error {
+	return c.checkRole(m.ctx, m.server, m.health.reader.opts.Primary)
+}
 
 func (m *monitor) check(c *Conn) error {
 	began := time.Now()
@@ -176,36 +178,36 @@ func (m *monitor) check(c *Conn) error {
 	}
 	m.report, report.Findings = report, append(report.Findings, m.addressFindings()...)
 	m.shareCheck(began, s)
-	m.latest.Store(s)
+	m.newState.Store(s)
 	if began := time.Now(); began.After(m.tablesDue) {
 		tables, err := m.health.inspectTables(c, s, report)
 		if err != nil {
 			return err
 		}
-		m.tables, m.tablesDue = tables, began.Add(min(tableCheckRatio*time.Since(began), time.Minute))
+		m.tableFindings, m.tablesDue = tables, began.Add(min(tableCheckRatio*time.Since(began), time.Minute))
 	}
 	return nil
 }
 
-// seekBetter ends the dump of an unhealthy server if a healthier one can continue from the Reader's position.
-func (m *monitor) seekBetter() {
+// switchIfBetter ends the dump of an unhealthy server if a healthier one can continue from the Reader's position.
+func (m *monitor) switchIfBetter() {
 	if rank(m.report) == servercheck.Warning || time.Now().Before(m.stayUntil) {
 		return
 	}
-	o, read := &m.health.r.o, m.position.Load()
+	o, read := &m.health.reader.opts, m.position.Load()
 	if read.Kind() == gtid.KindFile { // valid on this server only
 		return
 	}
-	needed := gtid.Minus(read, m.health.r.servers.errantIn(read))
-	needed.Subtract(m.health.r.rowless.intersect(read))
+	needed := gtid.Minus(read, m.health.reader.servers.errantIn(read))
+	needed.Subtract(m.health.reader.rowless.intersect(read))
 	for _, l := range NewTour(o.Login, o.Addresses).Servers(m.ctx) {
-		s, report, err := m.health.inspectAt(m.ctx, l)                    // also the dump's address, which may have moved
-		moved := l.Address == m.dump.login().Address && m.address.Moved() // perhaps to a copy with the same UUID
-		if err != nil || s.sameAs(m.server) && !moved || m.health.r.servers.tiedElsewhere(s, read) != nil {
+		s, report, err := m.health.inspectAt(m.ctx, l)                         // also the dump's own address
+		moved := l.Address == m.dump.login().Address && m.addressWatch.Moved() // perhaps to a copy with the same UUID
+		if err != nil || s.sameAs(m.server) && !moved || m.health.reader.servers.tiedElsewhere(s, read) != nil {
 			continue
 		}
 		gap := gtid.Minus(s.Purged, read)
-		if rank(report) < rank(m.report) && m.health.r.servers.forgottenIn(gap).Equal(gap) &&
+		if rank(report) < rank(m.report) && m.health.reader.servers.forgottenIn(gap).Equal(gap) &&
 			(o.ContinueDiverged || s.withPredecessors(needed).ContainsSet(needed)) {
 			m.endDump(fmt.Errorf("%w at %s", errBetterServer, l.At()))
 			return
@@ -216,7 +218,7 @@ func (m *monitor) seekBetter() {
 // addressFindings returns what the watch has found. A move makes the server stale, so that the Reader follows the
 // address if it can continue there.
 func (m *monitor) addressFindings() []servercheck.Finding {
-	if m.address.Moved() {
+	if m.addressWatch.Moved() {
 		return []servercheck.Finding{{
 			Name: "moved", Severity: servercheck.Stale,
 			Detail: "the address now leads to another server, but the relay still reads the former one",
@@ -225,7 +227,7 @@ func (m *monitor) addressFindings() []servercheck.Finding {
 			Commands: []string{"outbox-relay check"},
 		}}
 	}
-	if err := mysqlconn.LoginFailure(m.address); err != nil {
+	if err := mysqlconn.LoginFailure(m.addressWatch); err != nil {
 		return []servercheck.Finding{{Name: findingLogin, Severity: servercheck.Warning, Err: err}}
 	}
 	return nil
@@ -246,7 +248,7 @@ type passedCheck struct {
 // passedChecks holds the latest *passedCheck of each running monitor, by checkKey.
 var passedChecks sync.Map
 
-func (m *monitor) checkKey() checkKey { return checkKey{m.health.r.o.Name, m.instance} }
+func (m *monitor) checkKey() checkKey { return checkKey{m.health.reader.opts.Name, m.instance} }
 
 // shareCheck offers the state s to other monitors, if m.report says that the server is healthy.
 func (m *monitor) shareCheck(began time.Time, s *Server) {
@@ -261,7 +263,7 @@ func (m *monitor) withdrawCheck() { passedChecks.Delete(m.checkKey()) }
 
 // borrowCheck reports whether a recent check of the relay's main Reader stands in for this monitor's own.
 func (m *monitor) borrowCheck() bool {
-	relay, _, secondary := strings.Cut(m.health.r.o.Name, "+")
+	relay, _, secondary := strings.Cut(m.health.reader.opts.Name, "+")
 	if !secondary || rank(m.report) > servercheck.Warning {
 		return false
 	}
@@ -272,7 +274,7 @@ func (m *monitor) borrowCheck() bool {
 	}
 	if passed.began.After(m.stateAt) { // an older state would look like a reset of the binlog
 		m.stateAt = passed.began
-		m.latest.Store(passed.server.withOwnSets())
+		m.newState.Store(passed.server.withOwnSets())
 	}
 	return true
 }

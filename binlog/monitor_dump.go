@@ -47,7 +47,7 @@ func (g *filterGate) admit(id gtid.GTID) error {
 		return err
 	}
 	g.checked = time.Now()
-	if err := m.use(g.check); err != nil {
+	if err := m.withConn(g.check); err != nil {
 		m.endDump(fmt.Errorf("checking the replication filters: %w", err))
 		return m.ctx.Err()
 	}
@@ -77,14 +77,14 @@ func (g *filterGate) check(c *Conn) error {
 // An unread purged transaction proves nothing yet: it may be waiting in the socket, and ending the dump would lose it.
 // So a server state counts only once the dump has moved past it or has run dry.
 type dumpReview struct {
-	previous *Server // state at the last review
-	awaited  *Server // the oldest state that the dump has not delivered in full
-	file     string  // coordinates at the last review
-	pos      uint64
-	dry      int // consecutive reviews in which the dump did not move while the sets differed
+	previous     *Server // state at the last review
+	awaited      *Server // the oldest state that the dump has not delivered in full
+	file         string  // coordinates at the last review
+	pos          uint64
+	stillReviews int // consecutive reviews in which the dump did not move while the sets differed
 }
 
-const dryReviewsToReconnect = 2
+const stillReviewsToReconnect = 2
 
 var (
 	errGTIDsReset   = errors.New("the server's gtid_executed has shrunk")
@@ -103,14 +103,14 @@ func (v *dumpReview) review(s *Server, read *gtid.Set, file string, pos uint64) 
 	if !v.awaited.Executed.ContainsSet(read) && !read.ContainsSet(v.awaited.Purged) {
 		return errGTIDsPurged
 	}
-	v.dry++
+	v.stillReviews++
 	if file != v.file || pos != v.pos || read.Equal(s.Executed) {
-		v.dry = 0
+		v.stillReviews = 0
 	}
 	v.previous = s
 	v.file = file
 	v.pos = pos
-	if v.dry >= dryReviewsToReconnect {
+	if v.stillReviews >= stillReviewsToReconnect {
 		return errDumpMismatch
 	}
 	return nil
@@ -121,19 +121,19 @@ func (r *Reader) reviewDump() {
 	d := &r.dump
 	d.monitor.position.Store(r.gtids.seen.Clone())
 	r.health.noteLogged(&r.watched)
-	if err := r.flavor.review(d.monitor.latest.Swap(nil)); err != nil {
+	if err := r.flavor.review(d.monitor.newState.Swap(nil)); err != nil {
 		r.disconnect(err)
 	}
 }
 
-// unsent is called at each heartbeat. Two heartbeats at the same coordinates mean that the server has nothing more to
-// send. A transaction that it had executed at connect and has not sent by then will never come. MySQL chooses a dump's
-// first file by PREVIOUS_GTIDS, which can lack the last transactions of the file before if the binlog rotated during XA
-// PREPARE or XA COMMIT (8.0.33 and 9.7.4).
+// unsent is called at each heartbeat. Two heartbeats at the same coordinates mean that the server has nothing more
+// to send. A transaction that it had executed at connect and has not sent by then will never come. MySQL chooses a
+// dump's first file by PREVIOUS_GTIDS, which can lack the last transactions of the file before if the binlog rotated
+// during XA PREPARE or XA COMMIT (8.0.33 and 9.7.4).
 func (r *Reader) unsent() error {
-	before := r.dump.idle
-	r.dump.idle = Place{Server: r.dump.server.UUID, File: r.dump.file, Position: r.dump.pos}
-	if r.dump.idle != before || r.gtids.target == nil {
+	before := r.dump.lastHeartbeat
+	r.dump.lastHeartbeat = Place{Server: r.dump.server.UUID, File: r.dump.file, Position: r.dump.pos}
+	if r.dump.lastHeartbeat != before || r.gtids.target == nil {
 		return nil
 	}
 	missing := gtid.Minus(r.gtids.target, r.gtids.seen)

@@ -21,23 +21,23 @@ const (
 	rivalFiles = 3
 )
 
-// sighting is the state of the dump's server and, just afterwards, of another one.
-type sighting struct {
+// statePair is the state of the dump's server and, just afterwards, of another one.
+type statePair struct {
 	ours, theirs *Server
 	at           time.Time
 }
 
 // shareGTIDs reports whether a transaction has the same position on both servers.
-func (v *sighting) shareGTIDs() bool {
+func (v *statePair) shareGTIDs() bool {
 	numbered := func(s *Server) bool { return s.Executed.Kind() != gtid.KindFile && !s.numbersAlone() }
 	return numbered(v.ours) && numbered(v.theirs) && v.ours.UUID.Kind() == v.theirs.UUID.Kind()
 }
 
 // suspect is a listed server that may be a rival.
 type suspect struct {
-	searched *sighting // its binlog needs no search up to here; nil at first
-	waiting  *sighting // replication is being given time to bring these transactions
-	missed   *gtid.Set // transactions that make it a rival, or nil
+	searched *statePair // its binlog needs no search up to here; nil at first
+	waiting  *statePair // replication is being given time to bring these transactions
+	missed   *gtid.Set  // transactions that make it a rival, or nil
 }
 
 type suspects map[string]*suspect // by Login.At
@@ -45,10 +45,10 @@ type suspects map[string]*suspect // by Login.At
 // watchRivals has its own goroutine, because a dead address may block.
 func (m *monitor) watchRivals() {
 	known := suspects{}
-	for backoff.Sleep(m.ctx, rivalPeriods*max(m.health.r.o.Heartbeat, time.Second)) == nil {
+	for backoff.Sleep(m.ctx, rivalPeriods*max(m.health.reader.opts.Heartbeat, time.Second)) == nil {
 		var ours *Server
 		var report *servercheck.Report
-		if m.use(func(c *Conn) (err error) { ours, report, err = m.health.inspect(c); return err }) == nil {
+		if m.withConn(func(c *Conn) (err error) { ours, report, err = m.health.inspect(c); return err }) == nil {
 			m.rival.Store(m.findRival(known, ours, report))
 		}
 	}
@@ -59,7 +59,7 @@ func (m *monitor) findRival(known suspects, ours *Server, report *servercheck.Re
 	if rank(report) >= servercheck.Idle && !standsAlone(report) { // that finding explains why rows do not arrive
 		return nil
 	}
-	o := &m.health.r.o
+	o := &m.health.reader.opts
 	for _, l := range NewTour(o.Login, o.Addresses).Servers(m.ctx) {
 		if l.At() == m.dump.login().At() || !m.isRival(known, l, ours, report) {
 			continue
@@ -92,7 +92,7 @@ func (m *monitor) isRival(known suspects, l Login, ours *Server, report *serverc
 	if err != nil || theirs.sameAs(ours) {
 		return false
 	}
-	now, s := &sighting{ours, theirs, time.Now()}, known[l.At()]
+	now, s := &statePair{ours, theirs, time.Now()}, known[l.At()]
 	if theirs.ReadOnly {
 		if !now.shareGTIDs() { // no search looks back, so the rows after a promotion need a position before it
 			known[l.At()] = &suspect{searched: now, waiting: now}
@@ -117,7 +117,7 @@ func (m *monitor) isRival(known suspects, l Login, ours *Server, report *serverc
 }
 
 // searchByGTID updates s.missed from the transactions that have waited and are still lacking.
-func (m *monitor) searchByGTID(c *Conn, s *suspect, now *sighting) (err error) {
+func (m *monitor) searchByGTID(c *Conn, s *suspect, now *statePair) (err error) {
 	lacking := gtid.Minus(s.waiting.theirs.Executed, now.ours.Executed)
 	lacking.Subtract(now.theirs.Purged)
 	switch {
@@ -131,7 +131,7 @@ func (m *monitor) searchByGTID(c *Conn, s *suspect, now *sighting) (err error) {
 	s.missed = nil
 	lacking.Subtract(now.ours.withPredecessors(now.theirs.Executed))
 	for i := 0; i < rivalFiles && !lacking.IsEmpty() && s.missed == nil; i++ { // the newest files that have any
-		file, _, err := c.lastFile(m.ctx, func(file string) (bool, error) {
+		file, _, err := c.newestFileWhere(m.ctx, func(file string) (bool, error) {
 			before, err := c.previousGTIDs(m.ctx, file)
 			return err == nil && !before.ContainsSet(lacking), err
 		})
@@ -152,7 +152,7 @@ func (m *monitor) searchByGTID(c *Conn, s *suspect, now *sighting) (err error) {
 
 // searchByOrigin is searchByGTID for servers whose positions cannot be compared. Replication keeps the server id of an
 // event, so new rows with the suspect's id are missed unless the dump's server has logged that id meanwhile.
-func (m *monitor) searchByOrigin(c *Conn, s *suspect, now *sighting, alone bool) error {
+func (m *monitor) searchByOrigin(c *Conn, s *suspect, now *statePair, alone bool) error {
 	if s.searched == nil {
 		return nil
 	}
@@ -221,7 +221,7 @@ func (m *monitor) findRow(l Login, s *Server, from, among *gtid.Set, origin uint
 func (m *monitor) search(l Login, s *Server, from *gtid.Set, done func(scanPoint) bool) error {
 	from, l.BinlogDir = from.Clone(), ""
 	from.AddSet(s.Purged)
-	relay := &m.health.r.o
+	relay := &m.health.reader.opts
 	o := scanOptions(l, from)
 	o.IgnoreStatementWrites = relay.IgnoreStatementWrites
 	o.AllowStatementWrites = relay.AllowStatementWrites
@@ -237,7 +237,7 @@ func (m *monitor) search(l Login, s *Server, from *gtid.Set, done func(scanPoint
 // findings returns what the monitor has found besides its report.
 func (m *monitor) findings() []servercheck.Finding {
 	if f := m.rival.Load(); f != nil {
-		return append([]servercheck.Finding{*f}, m.tables...)
+		return append([]servercheck.Finding{*f}, m.tableFindings...)
 	}
-	return m.tables
+	return m.tableFindings
 }

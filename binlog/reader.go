@@ -110,7 +110,7 @@ type Options struct {
 // Reader reads committed transactions of watched tables from a MySQL server, as a replica does. It connects on demand
 // and reconnects after transient errors. Only one goroutine may call Next; any may call Status.
 type Reader struct {
-	o        Options
+	opts     Options
 	log      *slog.Logger
 	metrics  *metrics
 	serverID uint32
@@ -120,27 +120,27 @@ type Reader struct {
 
 	own watched // the table of Options.Own
 
-	searching bool // the Reader is a scanner
+	isScanner bool // the Reader is a scanner
 	inserted  bool // see scanPoint.inserted
 
 	columns  columnTracker
 	catchUps []CatchUp // of watched tables
 
-	flavor  flavor
-	retry   retryState
-	dump    dumpState
-	archive archive
-	gtids   gtidState
-	servers serverMemory
-	rowless rowlessTail
-	health  health
-	guard   guardState
-	buf     buffers
-	group   group
-	xa      xaState
-	pending pendingStep
-	tx      Transaction // the step that Next returned last
-	updates uint64      // see Updates
+	flavor      flavor
+	retry       retryState
+	dump        dumpState
+	archive     archive
+	gtids       gtidState
+	servers     serverMemory
+	rowless     rowlessTail
+	health      health
+	tableChecks tableCheckState
+	buf         buffers
+	current     currentTx
+	xa          xaState
+	pending     pendingResult
+	result      Transaction // the step that Next returned last
+	updates     uint64      // see Updates
 
 	mu     sync.Mutex
 	status Status
@@ -225,13 +225,13 @@ func newReader(o Options) (*Reader, error) {
 	}
 	o.OtherOutboxes = unwatchedOutboxes(&o)
 	r := &Reader{
-		o: o, log: o.Logger, metrics: newMetrics(o.Registerer), replica: ReplicaUUID(o.Name), serverID: o.ServerID,
+		opts: o, log: o.Logger, metrics: newMetrics(o.Registerer), replica: ReplicaUUID(o.Name), serverID: o.ServerID,
 		retry: newRetryState(&o),
 		gtids: gtidState{seen: o.Start.Clone(), location: o.Place},
 		xa:    xaState{branches: map[event.XABranch]*branch{}},
 		buf:   buffers{mem: rowbuf.Memory{Limit: o.Memory}, size: bufferSize},
 	}
-	r.health.r, r.health.moveInterval, r.flavor = r, MoveInterval, mysqlFlavor{r}
+	r.health.reader, r.health.moveInterval, r.flavor = r, MoveInterval, mysqlFlavor{r}
 	r.buf.spool = rowbuf.Spool{Dir: o.SpoolDir, Limit: o.SpoolLimit, Reserve: o.ReserveSpool}
 	if o.Start.Kind() == gtid.KindMySQL { // it may have changed over from file offsets
 		r.gtids.seen = partOf(o.Start, gtid.KindMySQL)
@@ -254,7 +254,7 @@ func newReader(o Options) (*Reader, error) {
 	if o.Own != (TableName{}) {
 		r.own = newWatched([]TableName{o.Own})
 	}
-	r.group.rows = r.buf.newLog()
+	r.current.rows = r.buf.newLog()
 	r.status = Status{Since: time.Now()}
 	return r, nil
 }
@@ -295,7 +295,7 @@ func (r *Reader) Columns(p *gtid.Set) (json.RawMessage, error) {
 // Close closes the connection and discards open transactions. It must not be called during Next.
 func (r *Reader) Close() error {
 	r.disconnect(nil)
-	r.group.rows.Discard()
+	r.current.rows.Discard()
 	r.xa.discard()
 	r.buf.inflate.Close()
 	return nil
@@ -310,24 +310,24 @@ func (r *Reader) Close() error {
 // reconnects and continues.
 func (r *Reader) Next(ctx context.Context) (*Transaction, error) {
 	r.ctx = ctx
-	r.tx.rows.stop()
-	r.xa.releaseLent()
-	if !r.group.open {
-		r.group.rows.Reset() // the rows of the last step
+	r.result.rows.stop()
+	r.xa.releaseReturned()
+	if !r.current.open {
+		r.current.rows.Reset() // the rows of the last step
 	}
 	if ctx.Err() != nil {
 		r.disconnect(nil)
 		return nil, ctx.Err()
 	}
-	if m := r.dump.monitor; m != nil && m.latest.Load() != nil {
+	if m := r.dump.monitor; m != nil && m.newState.Load() != nil {
 		r.reviewDump()
 	}
 	for {
-		if r.dump.pk == nil {
+		if r.dump.packets == nil {
 			if r.pending.due() {
-				return r.emitStep(), nil
+				return r.emitPending(), nil
 			}
-			if r.retry.spool.lasts(r.o.SpoolDir) {
+			if r.retry.spool.lasts(r.opts.SpoolDir) {
 				return nil, r.retry.spool.halt
 			}
 			if err := r.connect(ctx); err != nil {
@@ -335,9 +335,9 @@ func (r *Reader) Next(ctx context.Context) (*Transaction, error) {
 			}
 		}
 		if r.pending.lost != nil {
-			return r.emitStep(), nil
+			return r.emitPending(), nil
 		}
-		tx, err := r.read()
+		tx, err := r.readEvents()
 		if err == nil {
 			if r.servers.Errant != nil && tx.HasRows {
 				r.servers.sawRows(tx.GTID)
@@ -356,7 +356,7 @@ func (r *Reader) Next(ctx context.Context) (*Transaction, error) {
 		r.describeUnread(err)
 		r.disconnect(err)
 		r.noteSpoolFailure(err)
-		if isPermanent(err) && (r.searching || !r.retry.noteRefusal(r.dump.server.Address, err)) {
+		if isPermanent(err) && (r.isScanner || !r.retry.noteRefusal(r.dump.server.Address, err)) {
 			return nil, err
 		}
 	}
@@ -374,12 +374,12 @@ func (r *Reader) classifyRead(err error) error {
 	case errors.Is(err, rowbuf.ErrSpoolFull):
 		return &SourceError{
 			Reason: ReasonSpoolFull, GTID: r.openGTID(), Err: err, Detail: "a transaction does not fit into the spool",
-			Hint: "raise limits.spool, make sure that the disk of " + quote.Terminal(r.o.SpoolDir) +
+			Hint: "raise limits.spool, make sure that the disk of " + quote.Terminal(r.opts.SpoolDir) +
 				" has that much free space, and restart",
 		}
 	case errors.Is(err, rowbuf.ErrSpoolDisk):
 		return r.spoolDiskHalt(err)
-	case r.dump.pk.Failed, errors.Is(err, rowbuf.ErrSpoolTaken):
+	case r.dump.packets.Failed, errors.Is(err, rowbuf.ErrSpoolTaken):
 		return err
 	case isTruncation(err) && r.noteTornFile():
 		return fmt.Errorf("%w: %s", errTornFile, r.coordinates())
@@ -388,15 +388,15 @@ func (r *Reader) classifyRead(err error) error {
 		if r.retry.corrupt < maxCorrupt {
 			return err
 		}
-		return r.unreadable(err)
+		return r.unreadableHalt(err)
 	case errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF):
 		return fmt.Errorf("the server ended the stream: %w", err)
 	}
-	return classify(err, r.dump.conn.login().At(), r.o.Login.User)
+	return classify(err, r.dump.conn.login().At(), r.opts.Login.User)
 }
 
-// unreadable returns the halt for bytes that failed on every attempt, which rules out damage in transit.
-func (r *Reader) unreadable(err error) *SourceError {
+// unreadableHalt returns the halt for bytes that failed on every attempt, which rules out damage in transit.
+func (r *Reader) unreadableHalt(err error) *SourceError {
 	e := &SourceError{
 		Reason: ReasonCorrupt, GTID: r.openGTID(), Err: err,
 		Hint: "check the file with mysqlbinlog --verify-binlog-checksum, and point source.address at a server with " +
@@ -417,20 +417,20 @@ func (r *Reader) unreadable(err error) *SourceError {
 
 // openGTID returns the GTID of the open transaction, or "".
 func (r *Reader) openGTID() string {
-	if !r.group.open {
+	if !r.current.open {
 		return ""
 	}
-	return r.group.gtid.String()
+	return r.current.gtid.String()
 }
 
-// progress notes that the stream has started to deliver something new. It does not clear failures, because every
+// noteStreaming notes that the stream has started to deliver something new. It does not clear failures, because every
 // connection may fail inside its first transaction.
-func (r *Reader) progress() {
+func (r *Reader) noteStreaming() {
 	if r.dump.streaming {
 		return
 	}
 	r.dump.streaming = true
-	r.dump.pk.Timeout = silentPeriods * r.o.Heartbeat
+	r.dump.packets.Timeout = silentPeriods * r.opts.Heartbeat
 	r.setStatus(func(s *Status) { s.Searching = false })
 }
 
@@ -457,7 +457,7 @@ func (r *Reader) disconnect(err error) {
 		return
 	}
 	if err != nil {
-		mysqlconn.SessionBroke(r.o.Login)
+		mysqlconn.SessionBroke(r.opts.Login)
 	}
 	r.dump.conn.logOut()
 	r.closeArchived()
@@ -468,13 +468,13 @@ func (r *Reader) disconnect(err error) {
 			}
 		}
 		if errors.Is(err, errBetterServer) {
-			r.retry.left = r.dump.server.UUID
+			r.retry.leftForBetter = r.dump.server.UUID
 		}
 		r.dump.monitor, r.dump.gate = nil, nil
 	}
-	r.count()
-	r.dump.conn, r.dump.pk = nil, nil
-	r.group.drop()
+	r.flushMetrics()
+	r.dump.conn, r.dump.packets = nil, nil
+	r.current.drop()
 	r.metrics.connected.Set(0)
 	r.setStatus(func(s *Status) {
 		s.Connected = false
@@ -489,16 +489,16 @@ func (r *Reader) disconnect(err error) {
 	}
 }
 
-// pause waits before a connection attempt. It backs off before each round through the servers except the first, and
-// then waits for Options.Allowed.
-func (r *Reader) pause(ctx context.Context) error {
+// waitToConnect waits before a connection attempt. It backs off before each round through the servers except the first,
+// and then waits for Options.Allowed.
+func (r *Reader) waitToConnect(ctx context.Context) error {
 	r.retry.failures++
 	if fresh, round := r.retry.rotation.Fresh(); fresh && round > 0 {
 		if err := r.sleep(ctx, backoff.Delay(round, minBackoff, maxBackoff)); err != nil {
 			return err
 		}
 	}
-	for !r.o.Allowed() {
+	for !r.opts.Allowed() {
 		if err := r.sleep(ctx, allowedPause); err != nil {
 			return err
 		}
@@ -508,18 +508,18 @@ func (r *Reader) pause(ctx context.Context) error {
 
 // beforeRead is called before each wait for the server.
 func (r *Reader) beforeRead() {
-	r.o.BeforeWait()
-	if !r.group.originalTime {
+	r.opts.BeforeWait()
+	if !r.current.originalTime {
 		r.offerReplicatedTime()
 	}
-	n := r.dump.pk.Bytes - r.dump.lingered
-	r.dump.lingered = r.dump.pk.Bytes
-	if r.o.Linger > 0 && n > 0 && n <= lingerBytes {
-		_ = backoff.Sleep(r.ctx, r.o.Linger) // if ctx ends, the read fails
+	n := r.dump.packets.Bytes - r.dump.bytesAtLastWait
+	r.dump.bytesAtLastWait = r.dump.packets.Bytes
+	if r.opts.Linger > 0 && n > 0 && n <= lingerBytes {
+		_ = backoff.Sleep(r.ctx, r.opts.Linger) // if ctx ends, the read fails
 	}
 }
 
 func (r *Reader) sleep(ctx context.Context, d time.Duration) error {
-	r.o.BeforeWait()
+	r.opts.BeforeWait()
 	return backoff.Sleep(ctx, d)
 }

@@ -66,24 +66,24 @@ type Row struct {
 
 // rowWalk iterates over the rows of a committed transaction.
 type rowWalk struct {
-	log    rowbuf.Cursor
-	entry  rowbuf.Entry
-	rows   event.Rows
-	cells  []event.Cell
-	inside bool // rows is reading entry
-	number int
-	flags  event.RowsFlags // of entry
+	log     rowbuf.Cursor
+	entry   rowbuf.Entry
+	rows    event.Rows
+	cells   []event.Cell
+	inEntry bool // rows is reading entry
+	number  int
+	flags   event.RowsFlags // of entry
 }
 
 func (w *rowWalk) start(l *rowbuf.Log) {
 	w.log.Start(l)
-	w.inside, w.number = false, 0
+	w.inEntry, w.number = false, 0
 }
 
 // stop ends the walk and drops its references, so that a large row does not stay in memory until the next one.
 func (w *rowWalk) stop() {
 	w.log.Stop()
-	w.inside = false
+	w.inEntry = false
 	w.entry = rowbuf.Entry{}
 	w.rows.Forget()
 	clear(w.cells)
@@ -95,7 +95,7 @@ func (w *rowWalk) stop() {
 func (t *Transaction) NextRow(r *Row) (bool, error) {
 	w := &t.rows
 	for {
-		if w.inside {
+		if w.inEntry {
 			from := w.rows.Offset()
 			if w.rows.Next(w.cells) {
 				*r = Row{} // filled in place, which is faster than copying a literal
@@ -107,7 +107,7 @@ func (t *Transaction) NextRow(r *Row) (bool, error) {
 			if err := w.rows.Err(); err != nil {
 				return false, t.corrupt(err)
 			}
-			w.inside = false
+			w.inEntry = false
 		}
 		if !w.log.Started() {
 			return false, nil
@@ -144,7 +144,7 @@ func (t *Transaction) FromMySQL57() bool { return t.mysql57 }
 
 // takeShortened reads the single row of an oversized entry.
 func (w *rowWalk) takeShortened() error {
-	w.inside = false
+	w.inEntry = false
 	if !w.rows.Next(w.cells) {
 		return w.rows.Err()
 	}
@@ -166,7 +166,7 @@ func (w *rowWalk) open() error {
 	} else {
 		w.cells = w.cells[:n]
 	}
-	w.inside, w.flags = true, h.Flags
+	w.inEntry, w.flags = true, h.Flags
 	return nil
 }
 

@@ -30,7 +30,7 @@ import (
 // is safe and may succeed. An error that is not a *SourceError is called transient.
 //
 // comparePosition makes the decision, for two kinds of caller:
-//   - Reader.accept calls it at every connect, and then calls applyPositionChange if it chooses that server.
+//   - Reader.acceptServer calls it at every connect, and then calls applyPositionChange if it chooses that server.
 //   - CanResume and LostHistory only ask what would happen. They use a temporary Reader without policies (tryPosition).
 //
 // A position consists of MySQL GTIDs, MariaDB GTIDs or file offsets (gtid.KindMySQL, KindMariaDB and KindFile). All
@@ -235,7 +235,7 @@ func (r *Reader) comparePosition(
 		read = gtid.Minus(read, diverged.Lost)
 		change.errant = cmp.Or(change.errant, new(gtid.Set))
 		change.errant.AddSet(diverged.Lost)
-	case !r.o.ContinueDiverged:
+	case !r.opts.ContinueDiverged:
 		return change, diverged
 	case !r.retry.rotation.All():
 		return change, tryOthersFirst(diverged.Detail)
@@ -269,11 +269,11 @@ func (r *Reader) comparePosition(
 	purged.Unread.From = r.gapStartTime(ctx, c, s, purged.Missing)
 	purged.Unread.To = c.latestCommit(ctx, s, purged.Missing)
 	switch {
-	case !r.o.SkipGap:
+	case !r.opts.SkipGap:
 		// Own is set if the checkpoint is stored in a MySQL table. The transaction that saves a checkpoint always comes after
 		// the saved position.
-		if r.o.Own != (TableName{}) {
-			purged.Detail += "; one of them may be the save that stored this checkpoint in " + r.o.Own.String()
+		if r.opts.Own != (TableName{}) {
+			purged.Detail += "; one of them may be the save that stored this checkpoint in " + r.opts.Own.String()
 		}
 		return change, purged
 	case !r.retry.rotation.All() || len(r.retry.fallbacks) > 0:
@@ -472,8 +472,8 @@ func (r *Reader) applyPositionChange(s *Server, change positionChange) {
 	}
 
 	if lost := change.lost; lost != nil {
-		// lose passes a possible loss to Options.Lost, and ignores nil.
-		r.lose(change.divergenceLoss)
+		// reportLoss passes a possible loss to Options.Lost, and ignores nil.
+		r.reportLoss(change.divergenceLoss)
 		r.log.Warn("the source lacks transactions that were read and published; continuing without them "+
 			"(source.on_divergence: continue)", "address", s.Address, "transactions", lost.String(), "count", lost.Count())
 		r.metrics.givenUp.WithLabelValues("on_divergence").Add(float64(lost.Count()))
@@ -481,7 +481,7 @@ func (r *Reader) applyPositionChange(s *Server, change positionChange) {
 	}
 
 	if gap := change.gap; gap != nil {
-		r.lose(change.gapLoss)
+		r.reportLoss(change.gapLoss)
 		r.log.Warn("the source has purged transactions that were not read; skipping their outbox rows "+
 			"(source.on_gap: skip)", "address", s.Address, "transactions", gap.String(), "count", gap.Count())
 		r.metrics.givenUp.WithLabelValues("on_gap").Add(float64(gap.Count()))

@@ -287,7 +287,7 @@ func (r *Reader) reportUnlistedFiles(file string) {
 	number := binlogNumber(file)
 	// nextFile is the number that should follow the previous file, and is 0 at the first file of a dump.
 	if next := r.dump.nextFile; next != 0 && number > next {
-		r.lose(&loss.Loss{
+		r.reportLoss(&loss.Loss{
 			Reason: loss.Purged, From: r.lastCommit(),
 			Detail: fmt.Sprintf("the server at %s does not list its binlog number %06d, and went on with %s",
 				r.dump.server.Address, next, file),
@@ -335,25 +335,25 @@ func (c *Conn) previousGTIDs(ctx context.Context, file string) (*gtid.Set, error
 	return new(gtid.Set), nil
 }
 
-// skipResentEvent skips an event of a transaction that the Reader has already read and has received again. r.group is
-// the open transaction. The flavor sets r.group.known when such a transaction starts, and the transaction's events then
-// come here until endResentGroup clears the flag.
+// skipResentEvent skips an event of a transaction that the Reader has already read and has received again. r.current is
+// the open transaction. The flavor sets r.current.resent when such a transaction starts, and the transaction's events
+// then come here until endResentTx clears the flag.
 //
-// The event is inspected only to find the end of the transaction. r.group.begun is set after BEGIN or XA START. Without
-// either, the transaction consists of a single statement or incident. A payload event contains a whole compressed
-// transaction, so it always ends the transaction.
+// The event is inspected only to find the end of the transaction. r.current.begun is set after BEGIN or XA START.
+// Without either, the transaction consists of a single statement or incident. A payload event contains a whole
+// compressed transaction, so it always ends the transaction.
 func (r *Reader) skipResentEvent(ev *wire.Event) error {
-	g := &r.group
+	g := &r.current
 	switch ev.Type {
 	case event.TypeXID, event.TypeXAPrepare, event.TypeTransactionPayload:
 		if err := ev.Skip(); err != nil {
 			return err
 		}
-		r.endResentGroup()
+		r.endResentTx()
 		return nil
 	case event.TypeIncident:
 		if !g.begun {
-			r.endResentGroup()
+			r.endResentTx()
 		}
 	case event.TypeQuery, event.TypeQueryCompressed:
 		q, err := r.parseQuery(ev)
@@ -364,7 +364,7 @@ func (r *Reader) skipResentEvent(ev *wire.Event) error {
 		case event.StatementBegin:
 			g.begun = true
 		case event.StatementCommit, event.StatementRollback:
-			r.endResentGroup()
+			r.endResentTx()
 		case event.StatementXA:
 			x, err := event.ParseXAStatement(q.Text)
 			if err != nil {
@@ -374,11 +374,11 @@ func (r *Reader) skipResentEvent(ev *wire.Event) error {
 			case event.XAStart:
 				g.begun = true
 			case event.XACommit, event.XARollback:
-				r.endResentGroup()
+				r.endResentTx()
 			}
 		default:
 			if !g.begun {
-				r.endResentGroup()
+				r.endResentTx()
 			}
 		}
 		return nil
@@ -386,20 +386,21 @@ func (r *Reader) skipResentEvent(ev *wire.Event) error {
 	return ev.Skip()
 }
 
-// endResentGroup ends a transaction that was received again. It does not reset the Reader's count of failures, because
+// endResentTx ends a transaction that was received again. It does not reset the Reader's count of failures, because
 // every connection might fail right after the same resent transaction.
-func (r *Reader) endResentGroup() {
-	// Make sure that the position has the whole transaction, because a skip by an operator adds only its GTID. r.pass adds
-	// numbers to the position without any rows.
+func (r *Reader) endResentTx() {
+	// Make sure that the position has the whole transaction, because a skip by an operator adds only its GTID.
+	// r.addWithoutRows adds numbers to the position without any rows.
 	//
-	// A transaction is wide if it also covers other numbers, which r.flavor.rest returns. In a position of file offsets,
-	// those are the offsets of its other bytes. On MariaDB, they are the sequence numbers that were left out before it.
-	if g := &r.group; g.wide {
-		r.pass(setOf(single(g.gtid), r.flavor.rest()))
+	// A transaction is wide if it also covers other numbers, which r.flavor.extraNumbers returns. In a position of file
+	// offsets, those are the offsets of its other bytes. On MariaDB, they are the sequence numbers that were left out
+	// before it.
+	if g := &r.current; g.hasExtra {
+		r.addWithoutRows(setOf(single(g.gtid), r.flavor.extraNumbers()))
 	} else if !r.gtids.seen.Contains(g.gtid) {
-		r.pass(setOf(single(g.gtid)))
+		r.addWithoutRows(setOf(single(g.gtid)))
 	}
 
-	r.group.open, r.group.known = false, false
-	r.group.maps = r.group.maps[:0]
+	r.current.open, r.current.resent = false, false
+	r.current.maps = r.current.maps[:0]
 }

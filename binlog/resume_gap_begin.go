@@ -52,9 +52,9 @@ func (t *replicatedTime) gtidIn(position *gtid.Set) (gtid.GTID, bool) {
 // The checkpoint lags behind the Reader, so the candidate waits in serverMemory.offered until a checkpoint includes the
 // transaction. A waiting candidate is not replaced, or a lagging checkpoint might never reach one.
 func (r *Reader) offerReplicatedTime() {
-	g, m := &r.group, &r.servers
-	// r.group is the latest transaction. It is a candidate only if it was read to its end (it is not open), has a MariaDB
-	// GTID, and committed at least replicatedTimeStep after the previous candidate.
+	g, m := &r.current, &r.servers
+	// r.current is the latest transaction. It is a candidate only if it was read to its end (it is not open), has a
+	// MariaDB GTID, and committed at least replicatedTimeStep after the previous candidate.
 	if g.open || g.gtid.UUID.Kind() != gtid.KindMariaDB ||
 		g.commitMicros < m.offeredMicros+replicatedTimeStep.Microseconds() {
 		return
@@ -68,9 +68,9 @@ func (r *Reader) offerReplicatedTime() {
 	}
 }
 
-// replicatedTimeAt returns the replicatedTime to store with a checkpoint at position p, or nil if p contains none. Once
-// p contains the waiting candidate, the candidate replaces the previous value. The caller must hold m.mu.
-func (m *serverMemory) replicatedTimeAt(p *gtid.Set) *replicatedTime {
+// replicatedTimeAtLocked returns the replicatedTime to store with a checkpoint at position p, or nil if p contains
+// none. Once p contains the waiting candidate, the candidate replaces the previous value. The caller must hold m.mu.
+func (m *serverMemory) replicatedTimeAtLocked(p *gtid.Set) *replicatedTime {
 	if _, reached := m.offered.gtidIn(p); reached {
 		m.Replicated, m.offered = m.offered, nil
 	}

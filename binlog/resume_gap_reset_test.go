@@ -18,7 +18,7 @@ func TestAPurgeFoundAfterAResetHasAStartTime(t *testing.T) {
 	}
 	read := time.Unix(1_700_000_000, 0)
 	r := &Reader{}
-	r.o.Lost = func(loss.Loss) {}
+	r.opts.Lost = func(loss.Loss) {}
 	r.gtids.seen = span(own, 1, 9)
 	r.continueAfterReset(&loss.Loss{Reason: loss.BinlogReset, From: read})
 	for server, want := range map[gtid.UUID]time.Time{own: read, other: {}} {

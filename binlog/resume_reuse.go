@@ -48,10 +48,10 @@ func (g *gtidState) hasSample() bool {
 }
 
 // sampleToResend returns the sample if the main dump can check it on this server, and otherwise the zero Place. A
-// Reader that only scans the binlog (r.searching) does not check its sample.
+// Reader that only scans the binlog (r.isScanner) does not check its sample.
 func (r *Reader) sampleToResend(s *Server) Place {
 	p := r.gtids.location
-	if r.searching || !r.gtids.hasSample() {
+	if r.isScanner || !r.gtids.hasSample() {
 		return Place{}
 	}
 
@@ -68,7 +68,7 @@ func (r *Reader) sampleToResend(s *Server) Place {
 // compareSample compares the commit time of the open transaction, which is the resent sample, with the saved time. If
 // they differ, it returns errSampleDiffers and makes the next connect use probes.
 func (r *Reader) compareSample() error {
-	r.gtids.mustProbeReuse = r.gtids.sample.Micros != r.group.commitMicros
+	r.gtids.mustProbeReuse = r.gtids.sample.Micros != r.current.commitMicros
 	r.gtids.sample = Place{}
 	if r.gtids.mustProbeReuse {
 		return errSampleDiffers
@@ -76,7 +76,7 @@ func (r *Reader) compareSample() error {
 
 	// The Reader reports that it has caught up only if announced is false. The connect has set announced to suppress that
 	// report until the sample is verified.
-	r.dump.announced = false
+	r.dump.announcedCaughtUp = false
 	return nil
 }
 

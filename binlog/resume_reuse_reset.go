@@ -189,7 +189,7 @@ func (r *Reader) ownTransactionsAreIntact(ctx context.Context, c *Conn, s *Serve
 // continueAfterReset reports the possible loss l that detectBinlogReset returned, and prepares the Reader for the new
 // binlog.
 func (r *Reader) continueAfterReset(l *loss.Loss) {
-	r.lose(l)
+	r.reportLoss(l)
 	r.servers.beforeReset = l.From // if a gap is found later, its time range starts here
 
 	// The file, the offset and the sample's time belong to the old binlog. If they were kept, every reconnect would report

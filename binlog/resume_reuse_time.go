@@ -14,7 +14,7 @@ import (
 //
 // For such a position, the Reader records the time on the server's clock instead. For example, the server had executed
 // the position A:1-100 at 12:00. If a later connect finds that A:95 committed at 12:30, then A:95-100 were reused.
-// Reader.accept calls recordPositionTime, and reusedGTIDs calls reusedSincePositionTime. Both work on the
+// Reader.acceptServer calls recordPositionTime, and reusedGTIDs calls reusedSincePositionTime. Both work on the
 // Reader's current position, r.gtids.seen.
 
 // positionTime records a time at which a server had already executed a whole position. It is stored with the

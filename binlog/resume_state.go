@@ -53,8 +53,8 @@ type rowlessTail struct {
 
 // extend adds a step to the tail. A step is one result of Reader.Next and can cover many transactions. The caller
 // passes only steps without rows.
-func (t *rowlessTail) extend(step *Transaction) {
-	if len(step.Ranges) == 0 {
+func (t *rowlessTail) extend(result *Transaction) {
+	if len(result.Ranges) == 0 {
 		return
 	}
 	if t.nextMayHaveRows {
@@ -68,21 +68,21 @@ func (t *rowlessTail) extend(step *Transaction) {
 		t.set = new(gtid.Set)
 	}
 
-	// step.Own is set if the step consists only of checkpoint saves. Once any other step follows, the saves are no longer
-	// at the end of the tail, and move to set.
+	// result.Own is set if the step consists only of checkpoint saves. Once any other step follows, the saves are no
+	// longer at the end of the tail, and move to set.
 	target := t.set
 	switch {
-	case step.Own && t.checkpointSaves == nil:
+	case result.Own && t.checkpointSaves == nil:
 		t.checkpointSaves = new(gtid.Set)
 		target = t.checkpointSaves
-	case step.Own:
+	case result.Own:
 		target = t.checkpointSaves
 	case t.checkpointSaves != nil:
 		t.set.AddSet(t.checkpointSaves)
 		t.checkpointSaves = nil
 	}
 
-	for _, g := range step.Ranges {
+	for _, g := range result.Ranges {
 		if g.UUID.Kind() != gtid.KindFile { // file offsets are valid on one server only, so they are useless after a failover
 			target.AddRange(g)
 		}

@@ -52,14 +52,14 @@ func FirstPosition(ctx context.Context, o StartOptions) (*gtid.Set, error) {
 	}
 	o.XAWait = cmp.Or(o.XAWait, xaWait)
 	rotation := NewTour(o.Login, o.Addresses)
-	f := latest{o: o}
+	f := startFinder{opts: o}
 	choice := startChoice{accepted: servercheck.Warning}
 	for attempt := 0; ; attempt++ {
 		if fresh, _ := rotation.Fresh(); fresh {
 			choice.nextRound(o.Start)
 		}
 		f.login = rotation.Next(ctx)
-		set, err := f.first(ctx, &choice)
+		set, err := f.tryServer(ctx, &choice)
 		if err == nil {
 			return set, nil
 		}
@@ -111,8 +111,8 @@ type startError struct{ err error }
 func (e *startError) Error() string { return "source.start: " + e.err.Error() }
 func (e *startError) Unwrap() error { return e.err }
 
-// first gets the position from one server.
-func (f *latest) first(ctx context.Context, choice *startChoice) (*gtid.Set, error) {
+// tryServer gets the position from one server.
+func (f *startFinder) tryServer(ctx context.Context, choice *startChoice) (*gtid.Set, error) {
 	c, err := Dial(ctx, f.login)
 	if err != nil {
 		return nil, err
@@ -122,16 +122,16 @@ func (f *latest) first(ctx context.Context, choice *startChoice) (*gtid.Set, err
 	if err != nil {
 		return nil, err
 	}
-	early := f.o.Early && f.o.Start == "latest"
+	early := f.opts.Early && f.opts.Start == "latest"
 	unlisted := early && c.mariaDB() && s.denied != nil && s.denied.Reason == ReasonPrivilege
 	if unlisted { // its state needs no privilege
 		s.denied = nil
 	}
-	err = c.Delivers(s, nil, f.o.Primary)
+	err = c.Delivers(s, nil, f.opts.Primary)
 	if e, ok := errors.AsType[*SourceError](err); err != nil && (!early || !ok || e.Reason != ReasonFormat) {
 		return nil, err
 	}
-	report, err := c.checkServer(s, f.o.Tables, f.o.Primary)
+	report, err := c.checkServer(s, f.opts.Tables, f.opts.Primary)
 	if err != nil {
 		return nil, err
 	}
@@ -140,33 +140,33 @@ func (f *latest) first(ctx context.Context, choice *startChoice) (*gtid.Set, err
 		return nil, tryOthersFirst(findingAt(s, servercheck.Worst(report.Findings)))
 	}
 	if s.Format != "ROW" {
-		f.o.Logger.Warn("taking the start position although binlog_format is not ROW; each write that is logged as a "+
+		f.opts.Logger.Warn("taking the start position although binlog_format is not ROW; each write that is logged as a "+
 			"statement from now on may halt the relay",
 			"hint", stepsNewPosition.After("if there are many, fix the format and then ").Line())
 	}
 	set, ended := s.Executed, int64(0)
 	if !unlisted {
-		if f.o.Start == "latest" && f.o.Servers != nil {
+		if f.opts.Start == "latest" && f.opts.Servers != nil {
 			c.ReadClock(ctx, s)
 			ended = s.clock
 		}
 		if set, err = f.find(ctx, c, s); err == nil && set.Origin().File == 0 {
-			err = c.bind(ctx, s, set)
+			err = c.tieToBinlog(ctx, s, set)
 		}
 	}
-	if err == nil && f.o.Servers != nil {
-		*f.o.Servers, err = f.servers(ctx, c, s, set, ended)
+	if err == nil && f.opts.Servers != nil {
+		*f.opts.Servers, err = f.serversFor(ctx, c, s, set, ended)
 	}
 	return set, err
 }
 
-// servers returns the Options.Servers of a first position on s. ended is positionTime.Ended.
-func (f *latest) servers(
+// serversFor returns the Options.Servers of a first position on s. ended is positionTime.Ended.
+func (f *startFinder) serversFor(
 	ctx context.Context, c *Conn, s *Server, position *gtid.Set, ended int64,
 ) (json.RawMessage, error) {
 	var memory serverMemory
 	memory.tieTo(s)
-	if f.o.Start == "latest" || s.Executed.ContainsSet(position) { // a typed position may lie ahead
+	if f.opts.Start == "latest" || s.Executed.ContainsSet(position) { // a typed position may lie ahead
 		c.ReadClock(ctx, s)
 		memory.Timed = s.newPositionTime(position)
 		if memory.Timed != nil {
@@ -177,9 +177,9 @@ func (f *latest) servers(
 }
 
 // earliest returns the position before the oldest binlog, on s or in Login.BinlogDir.
-func (f *latest) earliest(ctx context.Context, c *Conn, s *Server) (_ *gtid.Set, err error) {
-	var start *archiveStart
-	if f.o.AfterHoles {
+func (f *startFinder) earliest(ctx context.Context, c *Conn, s *Server) (_ *gtid.Set, err error) {
+	var start *fileHead
+	if f.opts.AfterHoles {
 		start, err = c.archiveStartAt(ctx, s, time.Time{})
 	} else {
 		start, err = c.archiveEarliest(ctx, s)
@@ -191,10 +191,10 @@ func (f *latest) earliest(ctx context.Context, c *Conn, s *Server) (_ *gtid.Set,
 }
 
 // find returns the position that StartOptions.Start means on s.
-func (f *latest) find(ctx context.Context, c *Conn, s *Server) (*gtid.Set, error) {
-	switch f.o.Start {
+func (f *startFinder) find(ctx context.Context, c *Conn, s *Server) (*gtid.Set, error) {
+	switch f.opts.Start {
 	case "latest":
-		set, err := f.position(ctx, c, s)
+		set, err := f.latestPosition(ctx, c, s)
 		if err != nil {
 			return nil, err
 		}
@@ -202,10 +202,10 @@ func (f *latest) find(ctx context.Context, c *Conn, s *Server) (*gtid.Set, error
 	case "earliest":
 		return f.earliest(ctx, c, s)
 	}
-	if t, err := time.Parse(time.RFC3339, f.o.Start); err == nil {
+	if t, err := time.Parse(time.RFC3339, f.opts.Start); err == nil {
 		return c.PositionAt(ctx, s, t)
 	}
-	set, err := gtid.ParseSet(f.o.Start)
+	set, err := gtid.ParseSet(f.opts.Start)
 	if err != nil {
 		return nil, &startError{err}
 	}

@@ -19,7 +19,7 @@ import (
 
 // dumpStart returns the file in which a dump from a position starts.
 func (c *Conn) dumpStart(ctx context.Context, position *gtid.Set) (string, error) {
-	file, _, err := c.lastFile(ctx, func(file string) (bool, error) {
+	file, _, err := c.newestFileWhere(ctx, func(file string) (bool, error) {
 		before, err := c.previousGTIDs(ctx, file)
 		return err == nil && position.ContainsSet(before), err
 	})
@@ -97,7 +97,7 @@ func (r *Reader) noteGTIDsOff(s *Server, err error) {
 // that was read, as a restored one may have, or nil.
 func (r *Reader) passedAnonymous(ctx context.Context, c *Conn, s *Server) (*loss.Loss, error) {
 	place := r.gtids.location
-	if place.Micros == 0 || r.searching || c.positionKind(s) != gtid.KindMySQL {
+	if place.Micros == 0 || r.isScanner || c.positionKind(s) != gtid.KindMySQL {
 		return nil, nil
 	}
 	if place.Server == s.UUID && (place.File == "" || !c.hasPurged(ctx, place.File)) {

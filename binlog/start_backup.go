@@ -37,14 +37,14 @@ func (c *Conn) restoredBackup(ctx context.Context, s *Server) (b restoredBackup,
 	}
 	b = restoredBackup{gtids: gtid.Minus(s.Purged, logged), until: time.Now().Unix() - 1}
 	from := b.gtids.Clone()
-	latest := int64(math.MaxInt64)
+	restoredBy := int64(math.MaxInt64)
 	if !logged.IsEmpty() {
 		created, err := c.fileCreated(ctx, s, files[0].name)
 		if err != nil {
 			return restoredBackup{}, err
 		}
-		latest = c.restoredBy(ctx, created)
-		if latest <= int64(created) && c.login().BinlogDir == "" {
+		restoredBy = c.restoredBy(ctx, created)
+		if restoredBy <= int64(created) && c.login().BinlogDir == "" {
 			return restoredBackup{}, nil
 		}
 		from.AddSet(c.oldestHead(ctx, s))
@@ -53,7 +53,7 @@ func (c *Conn) restoredBackup(ctx context.Context, s *Server) (b restoredBackup,
 		return restoredBackup{}, nil
 	}
 	unseen := newestBySequence(gtid.Minus(s.Executed, from))
-	read, wrote := 0, false
+	bytesRead, wrote := 0, false
 	_, err = c.scanAfter(ctx, s, from, func(at scanPoint) bool {
 		source := gtidSequence{at.gtid.UUID, at.gtid.Tag}
 		follows := false
@@ -65,13 +65,13 @@ func (c *Conn) restoredBackup(ctx context.Context, s *Server) (b restoredBackup,
 			wrote, b.until = true, at.commitMicros/1e6-1 // so that a start in that second is accepted
 		}
 		restored = restored || follows
-		read += int(at.event.Size)
-		return follows || (wrote || !restored) && (len(unseen) == 0 || read > setupBytes)
+		bytesRead += int(at.event.Size)
+		return follows || (wrote || !restored) && (len(unseen) == 0 || bytesRead > setupBytes)
 	})
 	if !restored && (err == nil || errors.Is(err, errPositionNotLogged)) || errors.As(err, new(*SourceError)) {
 		return restoredBackup{}, nil
 	}
-	b.until = min(b.until, latest)
+	b.until = min(b.until, restoredBy)
 	return b, err
 }
 
@@ -132,7 +132,7 @@ func isApplicationWrite(ev *wire.Event) bool {
 }
 
 // completeAfter returns the last second in which a transaction before a head may have committed.
-func (b restoredBackup) completeAfter(head *archiveStart) time.Time {
+func (b restoredBackup) completeAfter(head *fileHead) time.Time {
 	last := int64(max(head.created, head.anonymousUntil))
 	if b.precedes(head) {
 		last = max(last, b.until)
@@ -140,6 +140,6 @@ func (b restoredBackup) completeAfter(head *archiveStart) time.Time {
 	return time.Unix(last, 0)
 }
 
-func (b restoredBackup) precedes(head *archiveStart) bool {
+func (b restoredBackup) precedes(head *fileHead) bool {
 	return b.gtids != nil && head.position.ContainsSet(b.gtids)
 }

@@ -29,14 +29,14 @@ const (
 	queryTimeout = mysqlconn.DefaultTimeout
 )
 
-// latest finds a first position, chiefly that of a start at latest.
+// startFinder finds a first position, chiefly that of a start at latest.
 //
 // gtid_executed contains the PREPAREs of pending XA branches. A reader that started there would see an XA COMMIT
 // without having read its rows. So the position is taken at a moment when no branch is prepared. Failing that, the
 // binlog is read from some gtid_executed until every branch prepared before it has ended, and the position omits the
 // PREPAREs that are pending then.
-type latest struct {
-	o        StartOptions
+type startFinder struct {
+	opts     StartOptions
 	login    Login
 	deadline time.Time // of the wait for branches; zero until it starts
 }
@@ -44,20 +44,20 @@ type latest struct {
 // errNoXARecover means that the account may not list prepared branches.
 var errNoXARecover = errors.New("XA RECOVER needs the privilege XA_RECOVER_ADMIN")
 
-func (f *latest) position(ctx context.Context, c *Conn, s *Server) (*gtid.Set, error) {
+func (f *startFinder) latestPosition(ctx context.Context, c *Conn, s *Server) (*gtid.Set, error) {
 	set, quiet, err := quietMoment(ctx, c)
 	switch {
 	case errors.Is(err, errNoXARecover):
-		f.o.Logger.Warn("prepared XA branches cannot be seen; source.on_unknown_xa applies if one of them commits",
+		f.opts.Logger.Warn("prepared XA branches cannot be seen; source.on_unknown_xa applies if one of them commits",
 			"err", err, "hint", grantSteps("XA_RECOVER_ADMIN", f.login.User).Line())
 		return s.Executed, nil
 	case err != nil || quiet:
 		return set, err
 	}
 	if f.deadline.IsZero() {
-		f.deadline = time.Now().Add(f.o.XAWait)
+		f.deadline = time.Now().Add(f.opts.XAWait)
 	}
-	return f.readAfter(ctx, c, s, set)
+	return f.awaitOldBranches(ctx, c, s, set)
 }
 
 // quietMoment returns gtid_executed at a moment when no branch was prepared. If it finds no such moment, it returns the
@@ -75,7 +75,7 @@ func quietMoment(ctx context.Context, c *Conn) (set *gtid.Set, quiet bool, err e
 		if poll == 0 {
 			first = now
 		}
-		branches, err := prepared(ctx, c)
+		branches, err := preparedBranches(ctx, c)
 		if err != nil {
 			return nil, false, err
 		}
@@ -91,12 +91,12 @@ func quietMoment(ctx context.Context, c *Conn) (set *gtid.Set, quiet bool, err e
 	return first, false, nil
 }
 
-// readAfter reads the binlog after set until all branches prepared in set have ended or the deadline passes. It adds
-// what it read to set, except the PREPAREs that are pending then, and returns set.
-func (f *latest) readAfter(ctx context.Context, c *Conn, s *Server, set *gtid.Set) (*gtid.Set, error) {
+// awaitOldBranches reads the binlog after set until all branches prepared in set have ended or the deadline passes. It
+// adds what it read to set, except the PREPAREs that are pending then, and returns set.
+func (f *startFinder) awaitOldBranches(ctx context.Context, c *Conn, s *Server, set *gtid.Set) (*gtid.Set, error) {
 	o := scanOptions(f.login, set)
-	o.Name = f.o.Name + " first position"
-	o.Logger = f.o.Logger
+	o.Name = f.opts.Name + " first position"
+	o.Logger = f.opts.Logger
 	r, err := newScanner(o, scanTargets{})
 	if err != nil {
 		return nil, err
@@ -104,11 +104,11 @@ func (f *latest) readAfter(ctx context.Context, c *Conn, s *Server, set *gtid.Se
 	defer r.Close()
 	r.xa.touched = map[event.XABranch]struct{}{}
 	for poll := 0; ; poll++ {
-		listed, err := prepared(ctx, c)
+		listed, err := preparedBranches(ctx, c)
 		if err != nil {
 			return nil, err
 		}
-		if err := f.readTo(ctx, c, r, s, set); err != nil {
+		if err := f.readToEnd(ctx, c, r, s, set); err != nil {
 			return nil, err
 		}
 		// Each listed branch was prepared either in what has now been read, or before it.
@@ -120,13 +120,13 @@ func (f *latest) readAfter(ctx context.Context, c *Conn, s *Server, set *gtid.Se
 		case len(old) == 0 && poll > 0: // the first poll may miss a branch that is being prepared; see quietMoment
 			return set, nil
 		case len(old) > 0 && time.Now().After(f.deadline):
-			f.warn(c, old)
+			f.warnOfOldBranches(c, old)
 			return set, nil
 		case len(old) == 0:
 			continue
 		}
 		if poll == 0 {
-			f.o.Logger.Info("waiting for XA branches that are prepared",
+			f.opts.Logger.Info("waiting for XA branches that are prepared",
 				"branches", len(old), "limit", time.Until(f.deadline).Round(time.Millisecond))
 		}
 		if err := r.sleep(ctx, xaPause); err != nil {
@@ -135,8 +135,8 @@ func (f *latest) readAfter(ctx context.Context, c *Conn, s *Server, set *gtid.Se
 	}
 }
 
-// readTo reads everything executed so far, and adds the ranges of each step to set.
-func (f *latest) readTo(ctx context.Context, c *Conn, r scanner, s *Server, set *gtid.Set) error {
+// readToEnd reads everything executed so far, and adds the ranges of each step to set.
+func (f *startFinder) readToEnd(ctx context.Context, c *Conn, r scanner, s *Server, set *gtid.Set) error {
 	executed, err := c.Executed(ctx, queryTimeout)
 	if err != nil {
 		return err
@@ -156,16 +156,16 @@ func (f *latest) readTo(ctx context.Context, c *Conn, r scanner, s *Server, set 
 	return nil
 }
 
-func (f *latest) warn(c *Conn, branches []event.XABranch) {
+func (f *startFinder) warnOfOldBranches(c *Conn, branches []event.XABranch) {
 	var names []string
 	for _, b := range branches[:min(len(branches), namedBranches)] {
 		names = append(names, b.String())
 	}
 	effect := "its XA COMMIT halts the relay (source.on_unknown_xa: halt)"
-	if f.o.SkipUnknownXA {
+	if f.opts.SkipUnknownXA {
 		effect = "its rows are skipped (source.on_unknown_xa: skip)"
 	}
-	f.o.Logger.Warn("XA branches from before the first position are still prepared, so their rows cannot be read",
+	f.opts.Logger.Warn("XA branches from before the first position are still prepared, so their rows cannot be read",
 		"branches", strings.Join(names, " "), "count", len(branches), "if_one_commits", effect,
 		"hint", "list them with "+recoverSQL(c.mariaDB())+", and publish the rows of those that commit by hand")
 }
@@ -179,8 +179,8 @@ func recoverSQL(mariaDB bool) string {
 	return "XA RECOVER CONVERT XID"
 }
 
-// prepared lists the XA branches that are prepared on the server.
-func prepared(ctx context.Context, c *Conn) ([]event.XABranch, error) {
+// preparedBranches lists the XA branches that are prepared on the server.
+func preparedBranches(ctx context.Context, c *Conn) ([]event.XABranch, error) {
 	rows, err := c.Rows(ctx, queryTimeout, recoverSQL(c.mariaDB()))
 	if mysqlconn.HasCode(err, codeXARecover, codeNoPrivilege) {
 		return nil, errNoXARecover
@@ -236,7 +236,7 @@ const (
 
 // awaitVisible waits until SELECT sees the transactions that are in the binlog now. Unlike gtid_executed, an offset and
 // MariaDB's state advance before the commit, so a snapshot could miss rows that its position has passed.
-func (f *latest) awaitVisible(ctx context.Context, c *Conn, s *Server) error {
+func (f *startFinder) awaitVisible(ctx context.Context, c *Conn, s *Server) error {
 	if c.positionKind(s) == gtid.KindMySQL {
 		return nil
 	}
@@ -245,7 +245,7 @@ func (f *latest) awaitVisible(ctx context.Context, c *Conn, s *Server) error {
 		return err
 	}
 	var owned *gtid.Set
-	for poll, rounds, before := 1, 0, uint64(0); ; poll++ {
+	for poll, falls, before := 1, 0, uint64(0); ; poll++ {
 		status, err := c.commitStatus(ctx)
 		if err != nil {
 			return err
@@ -259,10 +259,10 @@ func (f *latest) awaitVisible(ctx context.Context, c *Conn, s *Server) error {
 		}
 		ongoing := status["ongoing_anonymous_transaction_count"]
 		if ongoing < before {
-			rounds++
+			falls++
 		}
 		before = ongoing
-		visible := (ongoing == 0 || rounds >= commitRounds) && gtid.Intersect(owned, committing).IsEmpty()
+		visible := (ongoing == 0 || falls >= commitRounds) && gtid.Intersect(owned, committing).IsEmpty()
 		if c.mariaDB() {
 			n, snapshot := status["binlog_snapshot_file"], status["binlog_snapshot_position"]
 			sameFile := n == binlogNumber(file)
@@ -275,7 +275,7 @@ func (f *latest) awaitVisible(ctx context.Context, c *Conn, s *Server) error {
 			return nil
 		}
 		if poll%1000 == 0 {
-			f.o.Logger.Warn("waiting for logged transactions to commit; check for a missing semi-synchronous replica",
+			f.opts.Logger.Warn("waiting for logged transactions to commit; check for a missing semi-synchronous replica",
 				"file", file, "offset", offset)
 		}
 		if err := backoff.Sleep(ctx, visiblePause); err != nil {

@@ -20,7 +20,7 @@ type scanner struct{ *Reader }
 // scanTargets are what a scanner looks for besides transactions.
 type scanTargets struct {
 	inserts []TableName // tables or patterns; see scanPoint.inserted
-	ddl     *ahead      // collects schema changes; may be nil
+	ddl     *ddlScan    // collects schema changes; may be nil
 }
 
 // scanPoint is the state of a scan between two events. Its pointers are valid until the next event.
@@ -51,17 +51,17 @@ func newScanner(o Options, targets scanTargets) (scanner, error) {
 	if err != nil {
 		return scanner{}, err
 	}
-	r.searching = true
+	r.isScanner = true
 	r.watched = newWatched(targets.inserts)
-	r.columns.ahead = targets.ddl
+	r.columns.ddlScan = targets.ddl
 	return scanner{r}, nil
 }
 
 func (r scanner) point() scanPoint {
 	return scanPoint{
 		position: r.gtids.seen, event: &r.buf.event, inserted: r.inserted,
-		open: r.group.open, resent: r.group.known, gtid: r.group.gtid,
-		commitMicros: r.group.commitMicros, immediateMicros: int64(r.gtids.lastGTIDEvent.ImmediateCommit),
+		open: r.current.open, resent: r.current.resent, gtid: r.current.gtid,
+		commitMicros: r.current.commitMicros, immediateMicros: int64(r.gtids.lastGTIDEvent.ImmediateCommit),
 	}
 }
 
@@ -78,11 +78,11 @@ func (r scanner) scan(ctx context.Context, s *Server, done func(scanPoint) bool)
 	if err := connect(); err != nil {
 		return err
 	}
-	for ev := &r.buf.event; !done(r.point()) && (r.group.open || !r.gtids.seen.ContainsSet(r.dump.server.Executed)); {
+	for ev := &r.buf.event; !done(r.point()) && (r.current.open || !r.gtids.seen.ContainsSet(r.dump.server.Executed)); {
 		r.inserted = false
 		if r.dump.archive != nil {
 			_, err = r.archivedEvent()
-		} else if err = r.dump.pk.Next(ev); err == nil {
+		} else if err = r.dump.packets.Next(ev); err == nil {
 			r.dump.advance(&ev.Header)
 			_, err = r.handle(ev)
 		}

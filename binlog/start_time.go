@@ -25,7 +25,7 @@ func (c *Conn) Resolve(ctx context.Context, s *Server, typed *gtid.Set) (*gtid.S
 			return nil, err
 		}
 		s.useOffsets()
-		return position, c.bind(ctx, s, position)
+		return position, c.tieToBinlog(ctx, s, position)
 	case gtid.KindMariaDB:
 		for _, newest := range newestByDomain(typed) {
 			if err := c.addPredecessors(ctx, s, position, newest); err != nil {
@@ -47,7 +47,7 @@ func (c *Conn) addPredecessors(ctx context.Context, s *Server, position *gtid.Se
 	if unnamed.IsEmpty() || !s.Executed.Contains(id) {
 		return nil
 	}
-	file, kept, err := c.lastFile(ctx, func(file string) (bool, error) {
+	file, kept, err := c.newestFileWhere(ctx, func(file string) (bool, error) {
 		before, err := c.previousGTIDs(ctx, file)
 		return err == nil && !before.Contains(id), err
 	})
@@ -92,7 +92,7 @@ func (c *Conn) seek(
 		return stop
 	}
 	position, err := c.scanAfter(ctx, s, head.position, done)
-	for early := t.Add(-slack); err == nil && head.before(t) && (!passed || !head.before(early)); {
+	for early := t.Add(-slack); err == nil && head.begunBefore(t) && (!passed || !head.begunBefore(early)); {
 		t = time.Unix(int64(head.created), 0)
 		if passed {
 			t, passed = early, false
@@ -115,7 +115,7 @@ func (c *Conn) seek(
 }
 
 // headReaching is headBefore, but returns a *SourceError if a transaction before that head may have committed since t.
-func (c *Conn) headReaching(ctx context.Context, s *Server, t time.Time) (*archiveStart, error) {
+func (c *Conn) headReaching(ctx context.Context, s *Server, t time.Time) (*fileHead, error) {
 	backup, err := c.restoredBackup(ctx, s)
 	if err != nil {
 		return nil, err
@@ -132,7 +132,7 @@ func (c *Conn) headReaching(ctx context.Context, s *Server, t time.Time) (*archi
 		} else if head.first && !backup.precedes(head) || complete.Unix() < t.Unix() {
 			return head, nil
 		}
-		if anonymous || !head.before(before) {
+		if anonymous || !head.begunBefore(before) {
 			return nil, &SourceError{
 				Reason: ReasonPurged, Retry: true,
 				Detail: fmt.Sprintf("the binlog of the server at %s %s to %s, not to %s", s.Address, reach,
@@ -147,9 +147,9 @@ func (c *Conn) headReaching(ctx context.Context, s *Server, t time.Time) (*archi
 
 // headBefore returns the head of the newest file that was begun before t, on the server or in Login.BinlogDir. If there
 // is none, it returns that of the oldest.
-func (c *Conn) headBefore(ctx context.Context, s *Server, t time.Time) (*archiveStart, error) {
+func (c *Conn) headBefore(ctx context.Context, s *Server, t time.Time) (*fileHead, error) {
 	created := map[string]uint32{}
-	file, kept, err := c.lastFile(ctx, func(file string) (_ bool, err error) {
+	file, kept, err := c.newestFileWhere(ctx, func(file string) (_ bool, err error) {
 		created[file], err = c.fileCreated(ctx, s, file)
 		return int64(created[file]) < t.Unix(), err
 	})
@@ -167,7 +167,7 @@ func (c *Conn) headBefore(ctx context.Context, s *Server, t time.Time) (*archive
 		return nil, err
 	}
 	position.AddSet(s.Purged)
-	head := &archiveStart{position: position, created: created[file], first: !kept && !purged}
+	head := &fileHead{position: position, created: created[file], first: !kept && !purged}
 	head.anonymousUntil, err = c.anonymousUntil(ctx, s, position)
 	return head, err
 }
@@ -187,16 +187,16 @@ func (c *Conn) OldestBinlogTime(ctx context.Context, s *Server) (time.Time, erro
 	if err != nil {
 		return time.Time{}, err
 	}
-	head := &archiveStart{position: s.Purged}
+	head := &fileHead{position: s.Purged}
 	if head.created, err = c.fileCreated(ctx, s, files[0].name); err == nil {
 		head.anonymousUntil, err = c.anonymousUntil(ctx, s, head.position)
 	}
 	return backup.completeAfter(head), err
 }
 
-// lastFile returns the newest binlog file that is early enough. If none is, it returns the oldest, which it has then
-// examined last.
-func (c *Conn) lastFile(ctx context.Context, early func(string) (bool, error)) (file string, found bool, err error) {
+// newestFileWhere returns the newest binlog file that is early enough. If none is, it returns the oldest, which it has
+// then examined last.
+func (c *Conn) newestFileWhere(ctx context.Context, early func(string) (bool, error)) (_ string, found bool, _ error) {
 	files, err := c.listedBinlogs(ctx)
 	if err != nil {
 		return "", false, err
@@ -274,7 +274,7 @@ func (c *Conn) PositionBefore(ctx context.Context, s *Server, t time.Time) (*gti
 	if err != nil || !position.ContainsSet(s.Purged) {
 		return position, err
 	}
-	oldest, kept, err := c.lastFile(ctx, func(file string) (bool, error) {
+	oldest, kept, err := c.newestFileWhere(ctx, func(file string) (bool, error) {
 		created, err := c.fileCreated(ctx, s, file)
 		return int64(created) < t.Unix(), err
 	})

@@ -12,24 +12,24 @@ import (
 	"outbox-relay/internal/support/quote"
 )
 
-// read handles events until there is a step to return.
-func (r *Reader) read() (*Transaction, error) {
+// readEvents handles events until there is a step to return.
+func (r *Reader) readEvents() (*Transaction, error) {
 	if r.dump.archive != nil {
 		return r.readArchive()
 	}
 	for {
-		if r.columns.lookupDue && !r.group.open {
+		if r.columns.lookupDue && !r.current.open {
 			r.columns.lookUpDue()
 		}
-		if !r.group.open && !r.dump.announced && r.caughtUp() {
-			r.dump.announced = true // without waiting for a heartbeat of an idle server
-			return r.emitStep(), nil
+		if !r.current.open && !r.dump.announcedCaughtUp && r.caughtUp() {
+			r.dump.announcedCaughtUp = true // without waiting for a heartbeat of an idle server
+			return r.emitPending(), nil
 		}
-		if !r.group.open && r.pending.due() && (r.pending.count >= maxPending || !r.dump.pk.Ready()) {
-			return r.emitStep(), nil
+		if !r.current.open && r.pending.due() && (r.pending.count >= maxPending || !r.dump.packets.Ready()) {
+			return r.emitPending(), nil
 		}
 		ev := &r.buf.event
-		if err := r.dump.pk.Next(ev); err != nil {
+		if err := r.dump.packets.Next(ev); err != nil {
 			return nil, err
 		}
 		r.dump.advance(&ev.Header)
@@ -46,8 +46,8 @@ func (r *Reader) read() (*Transaction, error) {
 // unlessDamaged returns the error that an event caused, unless that is a halt for a large event whose checksum turns
 // out to be wrong. Such an event is read again.
 func (r *Reader) unlessDamaged(err error) error {
-	if _, halts := errors.AsType[*SourceError](err); halts && r.dump.pk.Unfinished() != nil {
-		return cmp.Or(r.dump.pk.Unfinished().Skip(), err)
+	if _, halts := errors.AsType[*SourceError](err); halts && r.dump.packets.Unfinished() != nil {
+		return cmp.Or(r.dump.packets.Unfinished().Skip(), err)
 	}
 	return err
 }
@@ -55,17 +55,17 @@ func (r *Reader) unlessDamaged(err error) error {
 // handle processes one event of the stream or of a payload. It returns a step for a heartbeat, and for the end of a
 // transaction with rows.
 func (r *Reader) handle(ev *wire.Event) (*Transaction, error) {
-	if r.group.known && ev.Type != event.TypeRotate && ev.Type != event.TypeFormatDescription {
+	if r.current.resent && ev.Type != event.TypeRotate && ev.Type != event.TypeFormatDescription {
 		return nil, r.skipResentEvent(ev)
 	}
 	switch ev.Type {
 	case event.TypeTableMap:
-		return nil, r.tableMap(ev)
+		return nil, r.handleTableMap(ev)
 	case event.TypeWriteRows, event.TypeWriteRowsV1, event.TypeUpdateRows, event.TypeUpdateRowsV1,
 		event.TypeDeleteRows, event.TypeDeleteRowsV1, event.TypePartialUpdateRows:
-		return nil, r.rows(ev)
+		return nil, r.handleRows(ev)
 	case event.TypeTransactionPayload:
-		return r.payload(ev)
+		return r.handlePayload(ev)
 	case event.TypeRowsQuery, event.TypeIgnorable, event.TypeIntVar, event.TypeRand, event.TypeUserVar, event.TypeStop,
 		event.TypeAppendBlock, event.TypeBeginLoadQuery, event.TypeDeleteFile, event.TypeTransactionContext,
 		event.TypeViewChange:
@@ -73,41 +73,41 @@ func (r *Reader) handle(ev *wire.Event) (*Transaction, error) {
 	case event.TypeAnnotateRows, event.TypeBinlogCheckpoint, event.TypeMariaDBGTIDList, event.TypeStartEncryption,
 		event.TypeMariaDBGTID, event.TypeQueryCompressed,
 		event.TypeWriteRowsCompressed, event.TypeUpdateRowsCompressed, event.TypeDeleteRowsCompressed:
-		return r.mariaDBEvent(ev)
+		return r.handleMariaDBEvent(ev)
 	case event.TypePartialRowData:
-		return nil, r.fragment(ev)
+		return nil, r.handleFragment(ev)
 	case event.TypePreviousGTIDs:
 		return nil, r.flavor.otherEvent(ev)
 	case event.TypeQuery, event.TypeExecuteLoadQuery:
-		return r.query(ev)
+		return r.handleQuery(ev)
 	}
 	if ev.Big != nil {
-		return nil, r.bigEvent(ev)
+		return nil, r.handleBigEvent(ev)
 	}
 	switch ev.Type {
 	case event.TypeGTID, event.TypeGTIDTagged, event.TypeAnonymousGTID:
-		return nil, r.flavor.beginGroup(ev)
+		return nil, r.flavor.beginTx(ev)
 	case event.TypeXID:
-		if err := r.inGroup(ev.Type); err != nil {
+		if err := r.requireTx(ev.Type); err != nil {
 			return nil, err
 		}
-		return r.commit(r.group.rows), nil
+		return r.commit(r.current.rows), nil
 	case event.TypeXAPrepare:
-		return r.xaPrepare(ev.Body)
+		return r.handleXAPrepare(ev.Body)
 	case event.TypeRotate:
-		return nil, r.rotate(ev)
+		return nil, r.handleRotate(ev)
 	case event.TypeFormatDescription:
-		return nil, r.formatDescription(ev)
+		return nil, r.handleFormatDescription(ev)
 	case event.TypeHeartbeat, event.TypeHeartbeatV2:
-		return r.heartbeat(ev)
+		return r.handleHeartbeat(ev)
 	case event.TypeIncident:
 		return nil, r.flavor.otherEvent(ev)
 	}
 	return nil, r.unknownUnlessIgnorable(ev)
 }
 
-// bigEvent handles an event larger than the buffer, of a type that should never be that large.
-func (r *Reader) bigEvent(ev *wire.Event) error {
+// handleBigEvent handles an event larger than the buffer, of a type that should never be that large.
+func (r *Reader) handleBigEvent(ev *wire.Event) error {
 	if ev.Type.Known() {
 		return fmt.Errorf("%w: %s of %d bytes", wire.ErrCorrupt, ev.Type, ev.Size)
 	}
@@ -122,7 +122,7 @@ func (r *Reader) unknownUnlessIgnorable(ev *wire.Event) error {
 		return nil
 	}
 	detail := fmt.Sprintf("the binlog holds an event of unknown type %d (%s) at %s", ev.Type, ev.Type, r.coordinates())
-	return r.stop(ReasonUnknownEvent, detail, hintNewer, nil)
+	return r.halt(ReasonUnknownEvent, detail, hintNewer, nil)
 }
 
 const (
@@ -135,32 +135,32 @@ func (r *Reader) coordinates() string { return fmt.Sprintf("%s:%d", r.dump.file,
 
 // unexpectedEvent returns the halt for a sequence of events that no known server writes.
 func (r *Reader) unexpectedEvent(format string, args ...any) error {
-	return r.stop(ReasonUnknownEvent, fmt.Sprintf(format, args...)+" at "+r.coordinates(), hintReport, nil)
+	return r.halt(ReasonUnknownEvent, fmt.Sprintf(format, args...)+" at "+r.coordinates(), hintReport, nil)
 }
 
-// stop returns a halt that names the open transaction, which is what the operator can skip.
-func (r *Reader) stop(reason Reason, detail, hint string, err error) error {
+// halt returns a halt that names the open transaction, which is what the operator can skip.
+func (r *Reader) halt(reason Reason, detail, hint string, err error) error {
 	return &SourceError{Reason: reason, GTID: r.openGTID(), Detail: detail, Hint: hint, Err: err}
 }
 
-func (r *Reader) inGroup(t event.Type) error {
-	if !r.group.open {
+func (r *Reader) requireTx(t event.Type) error {
+	if !r.current.open {
 		return r.unexpectedEvent("%s outside a transaction", t)
 	}
 	return nil
 }
 
-func (r *Reader) rotate(ev *wire.Event) error {
+func (r *Reader) handleRotate(ev *wire.Event) error {
 	rot, err := event.ParseRotate(ev.Body)
 	if err != nil {
 		return fmt.Errorf("%w: %w", wire.ErrCorrupt, err)
 	}
 	if ev.Flags&event.FlagArtificial != 0 {
 		r.reportUnlistedFiles(string(rot.File))
-		if r.group.open && r.noteTornFile() {
+		if r.current.open && r.noteTornFile() {
 			return errTornFile
 		}
-		r.group.drop() // a group that was cut off in the previous file is resent from its start
+		r.current.drop() // a group that was cut off in the previous file is resent from its start
 		if err := r.checkFirstFile(string(rot.File)); err != nil {
 			return err
 		}
@@ -171,16 +171,16 @@ func (r *Reader) rotate(ev *wire.Event) error {
 	return nil
 }
 
-func (r *Reader) formatDescription(ev *wire.Event) error {
+func (r *Reader) handleFormatDescription(ev *wire.Event) error {
 	format, err := event.ParseFormatDescription(ev.Body)
 	if err != nil {
-		return r.stop(ReasonUnsupportedServer, fmt.Sprintf("binlog %s has an unknown format", r.dump.file), hintNewer, err)
+		return r.halt(ReasonUnsupportedServer, fmt.Sprintf("binlog %s has an unknown format", r.dump.file), hintNewer, err)
 	}
 	r.watched.setFormat(format)
 	return r.flavor.otherEvent(ev)
 }
 
-func (r *Reader) heartbeat(ev *wire.Event) (*Transaction, error) {
+func (r *Reader) handleHeartbeat(ev *wire.Event) (*Transaction, error) {
 	if ev.Type == event.TypeHeartbeatV2 {
 		hb, err := event.ParseHeartbeat(ev.Header, ev.Body)
 		if err != nil {
@@ -191,14 +191,14 @@ func (r *Reader) heartbeat(ev *wire.Event) (*Transaction, error) {
 		}
 		r.dump.pos = hb.Position
 	}
-	r.progress()
-	if r.group.open {
+	r.noteStreaming()
+	if r.current.open {
 		return nil, nil
 	}
 	if r.reachedTarget() { // before that, the transaction that failed is still to come
 		r.clearFailures()
 	}
-	before := r.dump.idle
+	before := r.dump.lastHeartbeat
 	if err := r.unsent(); err != nil {
 		return nil, err
 	}
@@ -206,14 +206,14 @@ func (r *Reader) heartbeat(ev *wire.Event) (*Transaction, error) {
 		return nil, nil
 	}
 	// The server also sends a heartbeat for the transactions that it skips. The sample follows that one.
-	if r.gtids.sample.Micros != 0 && !r.gtids.resending && r.dump.idle != before {
+	if r.gtids.sample.Micros != 0 && !r.gtids.resending && r.dump.lastHeartbeat != before {
 		return nil, nil
 	}
-	return r.emitStep(), nil
+	return r.emitPending(), nil
 }
 
-// incident returns the halt for an INCIDENT. A skip names its transaction, or else its coordinates.
-func (r *Reader) incident(body []byte, id, at string) error {
+// incidentHalt returns the halt for an INCIDENT. A skip names its transaction, or else its coordinates.
+func (r *Reader) incidentHalt(body []byte, id, at string) error {
 	inc, err := event.ParseIncident(body)
 	if err != nil {
 		return fmt.Errorf("%w: %w", wire.ErrCorrupt, err)
@@ -226,58 +226,58 @@ func (r *Reader) incident(body []byte, id, at string) error {
 }
 
 func (r *Reader) commit(rows *rowbuf.Log) *Transaction {
-	g := &r.group
+	g := &r.current
 	r.gtids.seen.Add(g.gtid)
 	r.pending.add(gtid.Range{UUID: g.gtid.UUID, Tag: g.gtid.Tag, First: g.gtid.Number, Last: g.gtid.Number})
-	if g.wide {
-		r.pending.add(r.addRest())
+	if g.hasExtra {
+		r.pending.add(r.addExtraNumbers())
 	}
 	if g.updates != nil {
 		r.takeUpdates().Commit(g.gtid)
 	}
-	r.endGroup()
+	r.endTx()
 	if rows.Len() == 0 {
 		return nil
 	}
 	return r.emitRows(rows)
 }
 
-// addRest adds the other numbers of a wide group to the Reader's position, and returns them.
-func (r *Reader) addRest() gtid.Range {
-	rest := r.flavor.rest()
+// addExtraNumbers adds the other numbers of a wide group to the Reader's position, and returns them.
+func (r *Reader) addExtraNumbers() gtid.Range {
+	rest := r.flavor.extraNumbers()
 	r.gtids.seen.AddRange(rest)
 	return rest
 }
 
-// endGroup closes the group and counts it for the next step.
-func (r *Reader) endGroup() {
+// endTx closes the group and counts it for the next step.
+func (r *Reader) endTx() {
 	r.pending.count++
-	if r.group.own && !r.group.others {
+	if r.current.wroteOwn && !r.current.wroteOthers {
 		r.pending.own++
 	}
-	r.pending.micros = r.group.commitMicros
-	r.gtids.location.Last = r.group.gtid
-	r.gtids.location.Micros = r.group.commitMicros
-	if !r.group.originalTime { // replicas disagree on the time, so it cannot reveal a reused GTID
+	r.pending.micros = r.current.commitMicros
+	r.gtids.location.Last = r.current.gtid
+	r.gtids.location.Micros = r.current.commitMicros
+	if !r.current.originalTime { // replicas disagree on the time, so it cannot reveal a reused GTID
 		r.gtids.location.Last, r.gtids.location.Micros = gtid.GTID{}, 0
 	}
-	r.closeGroup()
+	r.closeTx()
 }
 
-// closeGroup ends a completely read group. A new connection continues after it.
-func (r *Reader) closeGroup() {
-	r.group.open = false
+// closeTx ends a completely read group. A new connection continues after it.
+func (r *Reader) closeTx() {
+	r.current.open = false
 	r.gtids.location.Server = r.dump.server.UUID
 	r.gtids.location.File = r.dump.file
 	r.gtids.location.Position = r.dump.pos
-	r.group.maps = r.group.maps[:0]
+	r.current.maps = r.current.maps[:0]
 	r.retry.corrupt = 0
 	r.clearFailures()
 	r.pending.uncounted++
 }
 
-// emitStep returns the pending transactions as a step without rows.
-func (r *Reader) emitStep() *Transaction {
+// emitPending returns the pending transactions as a step without rows.
+func (r *Reader) emitPending() *Transaction {
 	t := r.takePending()
 	r.rowless.extend(t)
 	return t
@@ -285,7 +285,7 @@ func (r *Reader) emitStep() *Transaction {
 
 // takePending turns the pending transactions into the next step.
 func (r *Reader) takePending() *Transaction {
-	t := &r.tx
+	t := &r.result
 	r.pending.moveTo(t)
 	t.GTID = gtid.GTID{}
 	t.GTIDText = t.GTIDText[:0]
@@ -295,15 +295,15 @@ func (r *Reader) takePending() *Transaction {
 	t.Position = r.dump.pos
 	t.Last = r.gtids.location.Last
 	t.CaughtUp = r.caughtUp()
-	r.count()
+	r.flushMetrics()
 	return t
 }
 
-// count adds what was read since its last call to the metrics.
-func (r *Reader) count() {
-	if r.dump.pk != nil {
-		r.metrics.readBytes.Add(float64(r.dump.pk.Bytes - r.dump.pk.Counted))
-		r.dump.pk.Counted = r.dump.pk.Bytes
+// flushMetrics adds what was read since its last call to the metrics.
+func (r *Reader) flushMetrics() {
+	if r.dump.packets != nil {
+		r.metrics.readBytes.Add(float64(r.dump.packets.Bytes - r.dump.packets.Counted))
+		r.dump.packets.Counted = r.dump.packets.Bytes
 	}
 	r.metrics.transactions.Add(float64(r.pending.uncounted))
 	r.pending.uncounted = 0
@@ -312,19 +312,19 @@ func (r *Reader) count() {
 func (r *Reader) emitRows(rows *rowbuf.Log) *Transaction {
 	t := r.takePending()
 	r.rowless.reset()
-	t.GTID = r.group.gtid
-	t.HasRows, t.Alone = true, !r.group.otherChange
+	t.GTID = r.current.gtid
+	t.HasRows, t.Alone = true, !r.current.changedNonOutbox
 	t.Own = false
 	t.GTIDText = t.GTID.AppendText(t.GTIDText)
 	t.rows.start(rows)
 	t.prepared = nil
-	t.rowLimit, t.mysql57 = r.o.RowLimit, r.watched.dialect.mysql57
+	t.rowLimit, t.mysql57 = r.opts.RowLimit, r.watched.dialect.mysql57
 	return t
 }
 
 // caughtUp reports whether the Reader is connected, has read everything executed at connect, and has no event buffered.
 func (r *Reader) caughtUp() bool {
-	return r.dump.pk != nil && !r.dump.pk.Ready() && r.reachedTarget()
+	return r.dump.packets != nil && !r.dump.packets.Ready() && r.reachedTarget()
 }
 
 // reachedTarget reports whether the Reader has read everything that the server had executed at connect.

@@ -39,7 +39,7 @@ func ColumnsForCatchUp(
 // startFor returns the position after which the Reader follows the DDL of a table.
 func (r *Reader) startFor(table TableName) *gtid.Set {
 	if len(r.catchUps) == 0 {
-		return r.o.Start
+		return r.opts.Start
 	}
 	var skipped gtid.Set
 	for _, c := range r.catchUps {
@@ -50,7 +50,7 @@ func (r *Reader) startFor(table TableName) *gtid.Set {
 			skipped.Subtract(c.Unread)
 		}
 	}
-	start := r.o.Start.Clone()
+	start := r.opts.Start.Clone()
 	start.AddSet(&skipped)
 	return start
 }
@@ -72,10 +72,10 @@ func (r *Reader) afterCatchUps(tables []TableName) ([]TableName, *gtid.Set) {
 // readBefore reports whether an earlier Reader has dealt with a table's part of the open transaction.
 func (r *Reader) readBefore(table TableName) (passed bool) {
 	for _, c := range r.catchUps {
-		if c.Table == table && c.Unread.Contains(r.group.gtid) {
+		if c.Table == table && c.Unread.Contains(r.current.gtid) {
 			return false
 		}
-		passed = passed || c.Passed.Contains(r.group.gtid)
+		passed = passed || c.Passed.Contains(r.current.gtid)
 	}
 	return passed
 }

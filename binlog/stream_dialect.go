@@ -39,7 +39,7 @@ func (r *Reader) conversionOf(t *event.Table) (*rowbuf.Conversion, error) {
 	c := &rowbuf.Conversion{Logged: t, Selected: selected}
 	for i, col := range t.Columns {
 		if col.Type == event.ColumnOldTime || col.Type == event.ColumnOldDatetime || col.Type == event.ColumnOldTimestamp {
-			return nil, r.stop(ReasonColumnsUnknown,
+			return nil, r.halt(ReasonColumnsUnknown,
 				fmt.Sprintf("column %d of %s has the time format of MariaDB 5.3, whose length is not in the binlog",
 					i+1, quote.Terminal(t.Schema+"."+t.Name)),
 				"with mysql56_temporal_format=ON, run ALTER TABLE ... FORCE; "+hintInsertAgain, nil)

@@ -84,7 +84,7 @@ func FuzzMariaDBRows(f *testing.F) {
 			}
 		}
 		var tx Transaction
-		tx.rows.start(r.group.rows)
+		tx.rows.start(r.current.rows)
 		for more := true; more; {
 			if more, err = tx.NextRow(new(Row)); err != nil {
 				t.Fatal(err)
@@ -105,8 +105,8 @@ func TestConvertingARowAllocatesNothing(t *testing.T) {
 		Header: event.Header{Type: event.TypeWriteRowsV1}, Body: append(head, "\x08\x01u\x02\x00\x00t\x01i"...),
 	}
 	allocations := testing.AllocsPerRun(100, func() {
-		r.group.rows.Reset()
-		if err := r.keepRows(ev, table, nil); err != nil || r.group.rows.Len() != 1 {
+		r.current.rows.Reset()
+		if err := r.keepRows(ev, table, nil); err != nil || r.current.rows.Len() != 1 {
 			t.Fatal(err)
 		}
 	})

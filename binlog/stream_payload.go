@@ -12,9 +12,9 @@ import (
 // innerBuffer is the size of the largest event of a payload that is buffered. Larger ones are streamed.
 const innerBuffer = 64 << 10
 
-// payload handles a TRANSACTION_PAYLOAD, which holds a group's events. The last one ends the group as usual.
-func (r *Reader) payload(ev *wire.Event) (*Transaction, error) {
-	if err := r.inGroup(ev.Type); err != nil {
+// handlePayload handles a TRANSACTION_PAYLOAD, which holds a group's events. The last one ends the group as usual.
+func (r *Reader) handlePayload(ev *wire.Event) (*Transaction, error) {
+	if err := r.requireTx(ev.Type); err != nil {
 		return nil, err
 	}
 	packed, head, err := wire.PayloadReader(ev)
@@ -29,12 +29,12 @@ func (r *Reader) payload(ev *wire.Event) (*Transaction, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: payload: %w", wire.ErrCorrupt, err)
 	}
-	return r.innerEvents(in, ev)
+	return r.handleInnerEvents(in, ev)
 }
 
-// innerEvents handles the events of a payload. It reads the rest of the payload and verifies its checksum before the
-// last event ends the group: that cannot be undone if the connection then fails or the bytes prove damaged.
-func (r *Reader) innerEvents(in io.Reader, payload *wire.Event) (*Transaction, error) {
+// handleInnerEvents handles the events of a payload. It reads the rest of the payload and verifies its checksum before
+// the last event ends the group: that cannot be undone if the connection then fails or the bytes prove damaged.
+func (r *Reader) handleInnerEvents(in io.Reader, payload *wire.Event) (*Transaction, error) {
 	for {
 		ev, err := r.buf.inflate.Next(in)
 		if errors.Is(err, io.EOF) {
@@ -44,7 +44,7 @@ func (r *Reader) innerEvents(in io.Reader, payload *wire.Event) (*Transaction, e
 			return nil, err
 		}
 		last := false
-		if mayEndGroup(&ev) {
+		if mayEndTx(&ev) {
 			if last, err = r.buf.inflate.AtEnd(in); err != nil {
 				return nil, err
 			}
@@ -55,15 +55,15 @@ func (r *Reader) innerEvents(in io.Reader, payload *wire.Event) (*Transaction, e
 			}
 		}
 		if ev.Type == event.TypeTransactionPayload {
-			return nil, r.stopInside(ev.Type)
+			return nil, r.haltInPayload(ev.Type)
 		}
 		tx, err := r.handle(&ev)
 		switch {
 		case err != nil:
 			return nil, err
-		case !r.group.open && !last:
-			return nil, r.stopInside(ev.Type)
-		case last && r.group.open:
+		case !r.current.open && !last:
+			return nil, r.haltInPayload(ev.Type)
+		case last && r.current.open:
 			return nil, fmt.Errorf("%w: %w", wire.ErrCorrupt, errUnfinished)
 		case last:
 			return tx, nil
@@ -71,14 +71,14 @@ func (r *Reader) innerEvents(in io.Reader, payload *wire.Event) (*Transaction, e
 	}
 }
 
-func (r *Reader) stopInside(t event.Type) error {
+func (r *Reader) haltInPayload(t event.Type) error {
 	return &SourceError{
-		Reason: ReasonUnknownEvent, GTID: r.group.gtid.String(), Hint: hintReport,
+		Reason: ReasonUnknownEvent, GTID: r.current.gtid.String(), Hint: hintReport,
 		Detail: fmt.Sprintf("%s inside a compressed transaction, or with events after it, at %s", t, r.coordinates()),
 	}
 }
 
-// mayEndGroup reports whether the event can end a group. Such events are never large.
-func mayEndGroup(ev *wire.Event) bool {
+// mayEndTx reports whether the event can end a group. Such events are never large.
+func mayEndTx(ev *wire.Event) bool {
 	return ev.Big == nil && (ev.Type == event.TypeXID || ev.Type == event.TypeXAPrepare || ev.Type == event.TypeQuery)
 }

@@ -12,8 +12,8 @@ import (
 	"outbox-relay/binlog/internal/wire"
 )
 
-func (r *Reader) tableMap(ev *wire.Event) error {
-	if err := r.inGroup(ev.Type); err != nil {
+func (r *Reader) handleTableMap(ev *wire.Event) error {
+	if err := r.requireTx(ev.Type); err != nil {
 		return err
 	}
 	body := ev.Body
@@ -27,37 +27,37 @@ func (r *Reader) tableMap(ev *wire.Event) error {
 	if err != nil {
 		return fmt.Errorf("%w: %w", wire.ErrCorrupt, err)
 	}
-	r.group.triggers = body[7]&tableHasTriggers != 0 || r.group.triggers && len(r.group.maps) > 0
+	r.current.triggers = body[7]&tableHasTriggers != 0 || r.current.triggers && len(r.current.maps) > 0
 	m := tableMap{id: id}
-	var w *watchedTable
+	var found *watchedTable
 	if !r.own.empty() && r.own.find(schema, table) != nil {
-		r.group.own = true // even if a watched pattern matches it
+		r.current.wroteOwn = true // even if a watched pattern matches it
 	} else {
-		r.group.others = true
+		r.current.wroteOthers = true
 		var rule *TableName
-		w, rule = r.watched.lookUp(schema, table)
+		found, rule = r.watched.lookUp(schema, table)
 		if rule != nil {
 			name := TableName{Schema: string(schema), Name: string(table)}
-			r.group.variants = append(r.group.variants, caseVariant{id, name, *rule})
+			r.current.variants = append(r.current.variants, caseVariant{id, name, *rule})
 		}
-		if w == nil {
+		if found == nil {
 			m.retired = r.retired(schema, table)
-			r.group.otherChange = r.group.otherChange || !r.isOtherOutbox(schema, table)
-		} else if r.catchUps != nil && r.readBefore(w.name) {
-			w = nil
+			r.current.changedNonOutbox = r.current.changedNonOutbox || !r.isOtherOutbox(schema, table)
+		} else if r.catchUps != nil && r.readBefore(found.name) {
+			found = nil
 		}
 	}
-	if w != nil && ev.Big != nil {
+	if found != nil && ev.Big != nil {
 		if body, err = readRest(body, ev.Big); err != nil {
 			return err
 		}
 	}
-	if w != nil {
-		if m.table, err = r.watched.columnsOf(w, body); err != nil {
+	if found != nil {
+		if m.table, err = r.watched.columnsOf(found, body); err != nil {
 			return fmt.Errorf("%w: %w", wire.ErrCorrupt, err)
 		}
 	}
-	r.group.maps = append(r.group.maps, m)
+	r.current.maps = append(r.current.maps, m)
 	return ev.Skip()
 }
 
@@ -79,57 +79,57 @@ func readRest(head []byte, b wire.BigBody) ([]byte, error) {
 	return append(head, rest...), err
 }
 
-func (r *Reader) rows(ev *wire.Event) error {
-	if err := r.inGroup(ev.Type); err != nil {
+func (r *Reader) handleRows(ev *wire.Event) error {
+	if err := r.requireTx(ev.Type); err != nil {
 		return err
 	}
-	big := r.buf.rowsHead[:] // on the stack it would escape with each row event
+	bigHead := r.buf.rowsHead[:] // on the stack it would escape with each row event
 	head := ev.Body
 	if ev.Big != nil {
-		if _, err := io.ReadFull(ev.Big, big); err != nil {
+		if _, err := io.ReadFull(ev.Big, bigHead); err != nil {
 			return err
 		}
-		head = big
+		head = bigHead
 	}
 	id, flags, err := event.RowsTableID(head)
 	if err != nil {
 		return fmt.Errorf("%w: %w", wire.ErrCorrupt, err)
 	}
-	table, known := r.group.table(id)
+	table, known := r.current.table(id)
 	if !known && id != event.DummyTableID {
 		return r.unexpectedEvent("%s for table id %d without a table map", ev.Type, id)
 	}
-	if r.searching && table != nil { // a search keeps no rows
+	if r.isScanner && table != nil { // a search keeps no rows
 		r.inserted = r.inserted || ev.Inserts()
 		table = nil
 	}
-	if table != nil && !table.HasNames && !table.MariaDB && (ev.Inserts() || r.o.Deletes) {
-		if err := r.columns.name(table); err != nil {
+	if table != nil && !table.HasNames && !table.MariaDB && (ev.Inserts() || r.opts.Deletes) {
+		if err := r.columns.fillNames(table); err != nil {
 			return err
 		}
 	}
-	if len(r.group.variants) > 0 && ev.Inserts() {
+	if len(r.current.variants) > 0 && ev.Inserts() {
 		if err := r.checkCase(id); err != nil {
 			return err
 		}
 	}
-	if len(r.o.Retired) > 0 && ev.Inserts() {
+	if len(r.opts.Retired) > 0 && ev.Inserts() {
 		r.noteRetired(id)
 	}
-	err = r.keepRows(ev, table, big)
+	err = r.keepRows(ev, table, bigHead)
 	if flags&event.RowsStatementEnd != 0 {
-		r.group.endStatement()
+		r.current.endStatement()
 	}
 	return err
 }
 
-// fragment handles a piece of a row event that MariaDB 12.3 has split. The pieces are not joined, so they can be passed
-// only if their statement writes no watched table.
-func (r *Reader) fragment(ev *wire.Event) error {
+// handleFragment handles a piece of a row event that MariaDB 12.3 has split. The pieces are not joined, so they can be
+// passed only if their statement writes no watched table.
+func (r *Reader) handleFragment(ev *wire.Event) error {
 	if err := ev.Skip(); err != nil {
 		return err
 	}
-	g := &r.group
+	g := &r.current
 	watched := func(m tableMap) bool { return m.table != nil }
 	if len(g.maps) > 0 && len(g.variants) == 0 && !slices.ContainsFunc(g.maps, watched) {
 		for _, m := range g.maps {
@@ -137,7 +137,7 @@ func (r *Reader) fragment(ev *wire.Event) error {
 		}
 		return nil
 	}
-	return r.stop(ReasonUnknownEvent, "a statement on an outbox table at "+r.coordinates()+
+	return r.halt(ReasonUnknownEvent, "a statement on an outbox table at "+r.coordinates()+
 		" has a row event in fragments (PARTIAL_ROW_DATA), which the relay cannot read",
 		"raise binlog_row_event_fragment_threshold above the size of the largest row; "+hintInsertAgain, nil)
 }
@@ -156,7 +156,7 @@ func (r *Reader) keepRows(ev *wire.Event, table *event.Table, bigHead []byte) er
 		}
 	case event.TypeDeleteRows, event.TypeDeleteRowsV1, event.TypeDeleteRowsCompressed:
 		r.metrics.ignored.WithLabelValues(r.metrics.tables.Of(table.Schema+"."+table.Name), "delete").Inc()
-		if !r.o.Deletes {
+		if !r.opts.Deletes {
 			r.watchDelete(ev, table)
 			return ev.Skip()
 		}
@@ -166,7 +166,7 @@ func (r *Reader) keepRows(ev *wire.Event, table *event.Table, bigHead []byte) er
 			}
 			ev.Type = event.TypeDeleteRowsV1
 		}
-		if ev.Big != nil || int64(len(ev.Body)) > r.o.RowLimit { // only inserts can be split
+		if ev.Big != nil || int64(len(ev.Body)) > r.opts.RowLimit { // only inserts can be split
 			return ev.Skip()
 		}
 	default:
@@ -180,7 +180,7 @@ func (r *Reader) keepRows(ev *wire.Event, table *event.Table, bigHead []byte) er
 		size = int64(len(bigHead) + ev.Big.Len())
 		body = io.MultiReader(bytes.NewReader(bigHead), ev.Big)
 	}
-	log := r.group.rows
+	log := r.current.rows
 	var err error
 	var c *rowbuf.Conversion
 	if table.MariaDB {
@@ -192,7 +192,7 @@ func (r *Reader) keepRows(ev *wire.Event, table *event.Table, bigHead []byte) er
 	switch {
 	case c != nil && c.Needed:
 		err = r.convertRows(c, ev, body, size)
-	case size > r.o.RowLimit:
+	case size > r.opts.RowLimit:
 		if body == nil {
 			body = bytes.NewReader(ev.Body)
 		}
@@ -211,9 +211,9 @@ func (r *Reader) keepRows(ev *wire.Event, table *event.Table, bigHead []byte) er
 
 // splitRows logs the rows of an event over the row limit one by one.
 func (r *Reader) splitRows(table *event.Table, t event.Type, body io.Reader, size int64) error {
-	err := r.buf.splitter.Reset(table, t, body, uint64(size), uint64(r.o.RowLimit))
+	err := r.buf.splitter.Reset(table, t, body, uint64(size), uint64(r.opts.RowLimit))
 	if err == nil {
-		err = r.group.rows.AddSplit(table, &r.buf.splitter, r.o.RowLimit)
+		err = r.current.rows.AddSplit(table, &r.buf.splitter, r.opts.RowLimit)
 	}
 	return asCorrupt(err)
 }
@@ -221,12 +221,12 @@ func (r *Reader) splitRows(table *event.Table, t event.Type, body io.Reader, siz
 // convertRows puts the converted rows of an event into the log. body is nil if the event is in memory.
 func (r *Reader) convertRows(c *rowbuf.Conversion, ev *wire.Event, body io.Reader, size int64) error {
 	v := &r.watched.dialect.converter
-	v.Begin(c, r.group.rows, r.o.RowLimit)
+	v.Begin(c, r.current.rows, r.opts.RowLimit)
 	defer v.End()
 	if body == nil {
 		return asCorrupt(v.Add(ev.Type, ev.Body, nil))
 	}
-	err := r.buf.splitter.Reset(c.Logged, ev.Type, body, uint64(size), uint64(r.o.RowLimit))
+	err := r.buf.splitter.Reset(c.Logged, ev.Type, body, uint64(size), uint64(r.opts.RowLimit))
 	if err == nil {
 		err = v.AddSplit(&r.buf.splitter)
 	}

@@ -32,7 +32,7 @@ func (r *Reader) spoolDiskHalt(err error) *SourceError {
 
 	// A halted instance keeps the leader lease, so a standby does not take over by itself.
 	return halt.advise(problem.Steps{
-		problem.Do("free disk space in " + quote.Terminal(r.o.SpoolDir) + ", and make sure that the relay's user can " +
+		problem.Do("free disk space in " + quote.Terminal(r.opts.SpoolDir) + ", and make sure that the relay's user can " +
 			"write there; the relay then continues by itself"),
 		problem.Do("or set limits.spool_dir to a directory on another disk, and restart").Restarting(),
 		problem.Do("or, if a standby has free disk space, stop this instance so that the standby takes over").Restarting(),
@@ -42,7 +42,7 @@ func (r *Reader) spoolDiskHalt(err error) *SourceError {
 // noteSpoolFailure remembers a result of spoolDiskHalt. The transaction's file must have been closed.
 func (r *Reader) noteSpoolFailure(err error) {
 	if halt, ok := errors.AsType[*SourceError](err); ok && errors.Is(err, rowbuf.ErrSpoolDisk) {
-		r.retry.spool = &spoolFailure{halt: halt, at: time.Now(), room: spoolRoom(r.o.SpoolDir)}
+		r.retry.spool = &spoolFailure{halt: halt, at: time.Now(), room: spoolRoom(r.opts.SpoolDir)}
 	}
 }
 

@@ -23,20 +23,20 @@ const (
 	executeLoadExtra = 13
 )
 
-// query handles the statements that frame a transaction, and classifies all others.
-func (r *Reader) query(ev *wire.Event) (*Transaction, error) {
-	if r.group.open && ev.Type == event.TypeQuery && event.IsBegin(ev.Body) {
-		r.group.begun = true
+// handleQuery handles the statements that frame a transaction, and classifies all others.
+func (r *Reader) handleQuery(ev *wire.Event) (*Transaction, error) {
+	if r.current.open && ev.Type == event.TypeQuery && event.IsBegin(ev.Body) {
+		r.current.begun = true
 		return nil, nil
 	}
 	q, err := r.parseQuery(ev)
 	if err != nil {
 		return nil, err
 	}
-	if err := r.inGroup(ev.Type); err != nil {
+	if err := r.requireTx(ev.Type); err != nil {
 		return nil, err
 	}
-	g := &r.group
+	g := &r.current
 	kind := event.Classify(q.Text)
 	if kind == event.StatementCreateTransaction && !g.begun {
 		kind = event.StatementOther // the body of a stored program may end in the same words
@@ -52,7 +52,7 @@ func (r *Reader) query(ev *wire.Event) (*Transaction, error) {
 		g.updates = nil
 		return r.commit(g.rows), nil
 	case event.StatementCreateTransaction:
-		r.columns.statement(ev, q)
+		r.columns.applyStatement(ev, q)
 		return nil, nil
 	case event.StatementSavepoint:
 		g.rows.SetSavepoint(rowbuf.SavepointName(q.Text), g.triggers)
@@ -61,28 +61,28 @@ func (r *Reader) query(ev *wire.Event) (*Transaction, error) {
 		if certain, err := g.rows.RollBackTo(rowbuf.SavepointName(q.Text)); certain || err != nil {
 			return nil, err
 		}
-		return nil, r.stop(ReasonStatementWrite, "the transaction at "+r.coordinates()+" was rolled back to a savepoint "+
+		return nil, r.halt(ReasonStatementWrite, "the transaction at "+r.coordinates()+" was rolled back to a savepoint "+
 			"that cannot be identified, so its committed outbox rows are unknown", hintInsertAgain, nil)
 	case event.StatementXA:
-		return r.xaStatement(q.Text)
+		return r.handleXAStatement(q.Text)
 	}
-	g.others = true
-	g.otherChange = true // the binlog does not show which tables a statement has changed
+	g.wroteOthers = true
+	g.changedNonOutbox = true // the binlog does not show which tables a statement has changed
 	st := r.statementOf(q)
 	if !g.begun {
-		r.guard.schemaChanged()
+		r.tableChecks.schemaChanged()
 		if st.CreatesWithRows() {
 			if err := r.checkStatement(q, ev.Big == nil); err != nil {
 				return nil, err
 			}
 		}
 		r.noteTruncate(st)
-		r.columns.statement(ev, q)
+		r.columns.applyStatement(ev, q)
 		return r.commit(g.rows), nil // DDL and the like: a group of its own
 	}
 	if ev.Big == nil && st.DefinesTable() { // CREATE TABLE ... SELECT, where it does not end in START TRANSACTION
-		r.guard.schemaChanged()
-		r.columns.statement(ev, q)
+		r.tableChecks.schemaChanged()
+		r.columns.applyStatement(ev, q)
 		return nil, nil
 	}
 	return nil, r.checkStatement(q, ev.Big == nil)
@@ -93,7 +93,7 @@ func (r *Reader) loggedStatement(q event.Query) ddl.Statement {
 	d := &r.watched.dialect
 	return ddl.Statement{
 		Text: q.Text, Schema: string(q.Schema), Mode: d.modeOf(q), Collation: q.ClientCollation(),
-		Atomic: q.IsAtomicDDL(), InTransaction: r.group.begun, Unlogged: d.mariaDB || d.mysql57, Doubtful: q.ErrorCode != 0,
+		Atomic: q.IsAtomicDDL(), InTransaction: r.current.begun, Unlogged: d.mariaDB || d.mysql57, Doubtful: q.ErrorCode != 0,
 	}
 }
 
@@ -149,7 +149,7 @@ func (r *Reader) noteTruncate(st dml.Statement) {
 	}
 	if t := r.watched.find([]byte(schema), []byte(table)); t != nil {
 		r.metrics.ignored.WithLabelValues(r.metrics.tables.Of(t.name.String()), "truncate").Inc()
-		if !r.searching {
+		if !r.isScanner {
 			r.reportSchemaChange([]ddl.Effect{{Kind: ddl.Truncate, Table: ddl.Table(t.name)}})
 		}
 	}
@@ -192,7 +192,7 @@ func (r *Reader) checkStatement(q event.Query, whole bool) error {
 		}
 		risk = riskIndirect
 	}
-	if r.o.IgnoreStatementWrites {
+	if r.opts.IgnoreStatementWrites {
 		r.ignoreStatement(target)
 		return nil
 	}
@@ -207,14 +207,14 @@ func (r *Reader) checkStatement(q event.Query, whole bool) error {
 	if risk == riskNotAllowed {
 		hint = "if no trigger on that table writes to an outbox, add it to source.allow_statement_writes and restart"
 	}
-	return r.stop(ReasonStatementWrite, fmt.Sprintf("a statement-format change %s at %s may have written outbox rows "+
+	return r.halt(ReasonStatementWrite, fmt.Sprintf("a statement-format change %s at %s may have written outbox rows "+
 		"that are not in the binlog: %s (source.on_statement_write: halt)", where, r.coordinates(), risk), hint, nil)
 }
 
 // noteRetiredStatement is like noteRetired for a change in statement format. Removing a table's rule gets the relay
 // past the halt at such a change, and must not hide the change's rows.
 func (r *Reader) noteRetiredStatement(q event.Query) {
-	if len(r.o.Retired) == 0 || r.group.known || r.searching {
+	if len(r.opts.Retired) == 0 || r.current.resent || r.isScanner {
 		return
 	}
 	if st := r.statementOf(q); st.IsInsert() {
@@ -250,7 +250,7 @@ func (r *Reader) riskOf(st dml.Statement, w dml.Write, schemas [][]byte, whole b
 		return riskUnconfined
 	case slices.ContainsFunc(schemas, unexplained):
 		return riskIndirect
-	case !w.Checksum && !allows(checksumTable) && !slices.ContainsFunc(r.o.AllowStatementWrites, allows):
+	case !w.Checksum && !allows(checksumTable) && !slices.ContainsFunc(r.opts.AllowStatementWrites, allows):
 		return riskNotAllowed
 	}
 	return ""
@@ -258,7 +258,7 @@ func (r *Reader) riskOf(st dml.Statement, w dml.Write, schemas [][]byte, whole b
 
 // isPlainTable reports whether, as far as the account can see now, the table has no trigger and is not a view.
 func (r *Reader) isPlainTable(t TableName) (bool, error) {
-	if r.guard.plain[t] {
+	if r.tableChecks.plain[t] {
 		return true, nil
 	}
 	plain, err := r.lookUpTable(t, func(c *Conn) (bool, error) {
@@ -271,7 +271,7 @@ func (r *Reader) isPlainTable(t TableName) (bool, error) {
 		return len(rows) == 0, err
 	})
 	if plain {
-		r.guard.plain.add(t)
+		r.tableChecks.plain.add(t)
 		r.log.Warn("allowing statement-format writes to a table; make sure that none of its triggers writes to an outbox "+
 			"table, because the relay can see triggers only with the TRIGGER privilege", "table", t.String(), "gtid",
 			r.openGTID())
@@ -283,11 +283,11 @@ func (r *Reader) isPlainTable(t TableName) (bool, error) {
 // never logged: it holds the application's data.
 func (r *Reader) ignoreStatement(target TableName) {
 	r.metrics.statementsSeen.Inc()
-	this := ignoredWrite{r.group.gtid, target}
-	if r.guard.lastIgnored == this {
+	this := ignoredWrite{r.current.gtid, target}
+	if r.tableChecks.lastIgnored == this {
 		return
 	}
-	r.guard.lastIgnored = this
+	r.tableChecks.lastIgnored = this
 	r.loseStatement()
 	table := "unknown"
 	if target.Name != "" {

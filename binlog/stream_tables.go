@@ -175,7 +175,7 @@ func unwatchedOutboxes(o *Options) []TableName {
 
 // isOtherOutbox reports whether an unwatched table is in Options.OtherOutboxes.
 func (r *Reader) isOtherOutbox(schema, table []byte) bool {
-	return slices.ContainsFunc(r.o.OtherOutboxes, func(t TableName) bool {
+	return slices.ContainsFunc(r.opts.OtherOutboxes, func(t TableName) bool {
 		return t.Matches(schema, table, r.watched.fold)
 	})
 }
@@ -191,15 +191,15 @@ type RetiredTable struct {
 
 // retire implements SchemaChange.Retire.
 func (r *Reader) retire(table RetiredTable) {
-	if !slices.ContainsFunc(r.o.Retired, func(t RetiredTable) bool { return t.Name == table.Name }) {
-		r.o.Retired = append(slices.Clip(r.o.Retired), table)
+	if !slices.ContainsFunc(r.opts.Retired, func(t RetiredTable) bool { return t.Name == table.Name }) {
+		r.opts.Retired = append(slices.Clip(r.opts.Retired), table)
 	}
 }
 
 // retired returns the entry of Options.Retired for an unwatched table, or nil.
 func (r *Reader) retired(schema, table []byte) *RetiredTable {
-	for i := range r.o.Retired {
-		if t := &r.o.Retired[i]; t.Name.Matches(schema, table, r.watched.fold) {
+	for i := range r.opts.Retired {
+		if t := &r.opts.Retired[i]; t.Name.Matches(schema, table, r.watched.fold) {
 			if r.catchUps != nil && r.readBefore(t.Name) { // its rule has published these rows
 				return nil
 			}
@@ -215,10 +215,10 @@ func (r *Reader) retired(schema, table []byte) *RetiredTable {
 
 // noteRetired reports an insert if the table with that id is retired.
 func (r *Reader) noteRetired(id uint64) {
-	if r.group.known || r.searching {
+	if r.current.resent || r.isScanner {
 		return
 	}
-	for _, m := range r.group.maps {
+	for _, m := range r.current.maps {
 		if m.id == id && m.retired != nil {
 			m.retired.Passed()
 		}

@@ -12,9 +12,9 @@ import (
 	"outbox-relay/internal/problem/loss"
 )
 
-// guardState belongs to the checks for outbox rows that the Reader would otherwise miss silently. The zero value is
-// ready to use.
-type guardState struct {
+// tableCheckState belongs to the checks for outbox rows that the Reader would otherwise miss silently. The zero value
+// is ready to use.
+type tableCheckState struct {
 	distinct    tableSet // case variants of a watched name that are known to be other tables
 	plain       tableSet // allowed targets of statements that showed no trigger and are not views
 	lastIgnored ignoredWrite
@@ -27,7 +27,7 @@ type ignoredWrite struct {
 }
 
 // schemaChanged clears the cached facts about tables.
-func (g *guardState) schemaChanged() { g.distinct, g.plain = nil, nil }
+func (g *tableCheckState) schemaChanged() { g.distinct, g.plain = nil, nil }
 
 // tableSet caches a fact about at most maxMatched tables.
 type tableSet map[TableName]bool
@@ -41,7 +41,7 @@ func (s *tableSet) add(t TableName) {
 
 // lookUpTable runs query on a new connection to the server being read.
 func (r *Reader) lookUpTable(table TableName, query func(*Conn) (bool, error)) (yes bool, err error) {
-	r.o.BeforeWait()
+	r.opts.BeforeWait()
 	err = mysqlconn.With(r.ctx, r.dump.conn.login(), func(c *mysqlconn.Conn) (err error) {
 		yes, err = query((*Conn)(c))
 		return err
@@ -61,12 +61,12 @@ type caseVariant struct {
 // checkCase is called for an insert into an unwatched table. It halts if the table is a case variant of a rule's table
 // and that one cannot be found: the rule is then misspelled, and going on would move the checkpoint past outbox rows.
 func (r *Reader) checkCase(id uint64) error {
-	for _, v := range r.group.variants {
-		if v.id != id || r.guard.distinct[v.name] {
+	for _, v := range r.current.variants {
+		if v.id != id || r.tableChecks.distinct[v.name] {
 			continue
 		}
-		if r.o.HaltOnCaseVariant {
-			return r.stop(ReasonTableNames,
+		if r.opts.HaltOnCaseVariant {
+			return r.halt(ReasonTableNames,
 				fmt.Sprintf("rows were inserted into %q, which matches %q ignoring case but was not found at startup",
 					v.name, v.rule),
 				`to publish them, add "from: latest" to the rule and restart; `+
@@ -78,13 +78,13 @@ func (r *Reader) checkCase(id uint64) error {
 			return err
 		}
 		if !exists {
-			return r.stop(ReasonTableNames,
+			return r.halt(ReasonTableNames,
 				fmt.Sprintf("rows were inserted into %q, but the rule names %q, which cannot be found; "+
 					"table names are case-sensitive on this server", v.name, exact),
 				`to publish them, correct the case in the rule, add "from: latest" to it and reload; `+
 					"if both tables exist, grant the relay SELECT on the rule's table and reload", nil)
 		}
-		r.guard.distinct.add(v.name)
+		r.tableChecks.distinct.add(v.name)
 		r.log.Warn("not publishing a table whose name differs from a watched table's only in case",
 			"table", v.name.String(), "watched", exact.String(), "gtid", r.openGTID())
 	}
@@ -173,5 +173,5 @@ func (r *Reader) loseUnlogged(u *unloggedRows) {
 	if !u.filtered {
 		l.From = r.lastCommit()
 	}
-	r.lose(l)
+	r.reportLoss(l)
 }

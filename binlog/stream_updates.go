@@ -44,7 +44,7 @@ type updateBuffers struct {
 // watchUpdate passes the rows of an UPDATE event to the group's watch. No update is published, so one that cannot be
 // decoded is no reason to halt.
 func (r *Reader) watchUpdate(ev *wire.Event, logged *event.Table, bigHead []byte) error {
-	if r.o.WatchUpdates == nil {
+	if r.opts.WatchUpdates == nil {
 		return ev.Skip()
 	}
 	table, c := r.describeUpdated(logged)
@@ -57,7 +57,7 @@ func (r *Reader) watchUpdate(ev *wire.Event, logged *event.Table, bigHead []byte
 		}
 		ev.Type = event.TypeUpdateRowsV1
 	}
-	g, b := &r.group, &r.buf.updates
+	g, b := &r.current, &r.buf.updates
 	if ev.Big == nil {
 		b.rows.Reset(logged, ev.Type, ev.Body[wire.RowsHeadSize:])
 	} else {
@@ -85,9 +85,9 @@ func (r *Reader) watchUpdate(ev *wire.Event, logged *event.Table, bigHead []byte
 
 // openWatch returns the group's watch, ready for the rows of an event.
 func (r *Reader) openWatch(ev *wire.Event) UpdateWatch {
-	g := &r.group
+	g := &r.current
 	if g.updates == nil {
-		g.updates = r.o.WatchUpdates()
+		g.updates = r.opts.WatchUpdates()
 	}
 	if timed, ok := g.updates.(interface{ At(time.Time) }); ok {
 		timed.At(time.Unix(int64(ev.Timestamp), 0))
@@ -98,12 +98,12 @@ func (r *Reader) openWatch(ev *wire.Event) UpdateWatch {
 // watchDelete passes the rows of a DELETE event to the group's watch, if that asks for them. It leaves out events that
 // are very large, compressed by MariaDB, or malformed.
 func (r *Reader) watchDelete(ev *wire.Event, logged *event.Table) {
-	if r.o.WatchUpdates == nil || ev.Big != nil || ev.Type == event.TypeDeleteRowsCompressed {
+	if r.opts.WatchUpdates == nil || ev.Big != nil || ev.Type == event.TypeDeleteRowsCompressed {
 		return
 	}
 	table, c := r.describeUpdated(logged)
 	watch, ok := r.openWatch(ev).(deleteWatch)
-	inserts := r.group.rows.HasTable(table)
+	inserts := r.current.rows.HasTable(table)
 	if table == nil || !ok || !watch.WantsDeletes(table, inserts) {
 		return
 	}
@@ -128,7 +128,7 @@ func (r *Reader) watchDelete(ev *wire.Event, logged *event.Table) {
 // would need a lookup.
 func (r *Reader) describeUpdated(t *event.Table) (*event.Table, *rowbuf.Conversion) {
 	if !t.MariaDB {
-		if !t.HasNames && (!r.columns.knows(t) || r.columns.name(t) != nil) {
+		if !t.HasNames && (!r.columns.knows(t) || r.columns.fillNames(t) != nil) {
 			return nil, nil
 		}
 		return t, nil
@@ -152,8 +152,8 @@ func (c *columnTracker) knows(t *event.Table) bool {
 // insertedRows yields the rows of the open group. It stops at an error, which the caller of Next will meet too.
 func (r *Reader) insertedRows(yield func(*Row) bool) {
 	tx, row := &r.buf.updates.inserts, &r.buf.updates.inserted
-	tx.GTID = r.group.gtid
-	tx.rows.start(r.group.rows)
+	tx.GTID = r.current.gtid
+	tx.rows.start(r.current.rows)
 	defer tx.rows.stop()
 	for {
 		ok, _ := tx.NextRow(row)
@@ -165,8 +165,8 @@ func (r *Reader) insertedRows(yield func(*Row) bool) {
 
 // takeUpdates returns the watch of a group that has no more rows, or nil.
 func (r *Reader) takeUpdates() UpdateWatch {
-	watch := r.group.updates
-	r.group.updates = nil
+	watch := r.current.updates
+	r.current.updates = nil
 	if watch != nil {
 		watch.Compare(r.insertedRows)
 	}

@@ -14,14 +14,14 @@ import (
 type xaState struct {
 	branches map[event.XABranch]*branch
 	touched  map[event.XABranch]struct{} // if not nil, collects every branch that is prepared or ended
-	lent     *rowbuf.Log                 // rows of the committed branch that the caller is reading
+	returned *rowbuf.Log                 // rows of the committed branch that the caller is reading
 }
 
-// releaseLent frees the rows of the branch that was returned last.
-func (x *xaState) releaseLent() {
-	if x.lent != nil {
-		x.lent.Discard()
-		x.lent = nil
+// releaseReturned frees the rows of the branch that was returned last.
+func (x *xaState) releaseReturned() {
+	if x.returned != nil {
+		x.returned.Discard()
+		x.returned = nil
 	}
 }
 
@@ -32,7 +32,7 @@ func (x *xaState) discard() {
 			b.rows.Discard()
 		}
 	}
-	x.releaseLent()
+	x.releaseReturned()
 }
 
 // committed returns the Reader's position without the prepared branches.
@@ -44,9 +44,9 @@ func (r *Reader) committed() *gtid.Set {
 	return position
 }
 
-// xaPrepare ends a group at an XA_PREPARE, which commits it if it is one-phase.
-func (r *Reader) xaPrepare(body []byte) (*Transaction, error) {
-	if err := r.inGroup(event.TypeXAPrepare); err != nil {
+// handleXAPrepare ends a group at an XA_PREPARE, which commits it if it is one-phase.
+func (r *Reader) handleXAPrepare(body []byte) (*Transaction, error) {
+	if err := r.requireTx(event.TypeXAPrepare); err != nil {
 		return nil, err
 	}
 	p, err := event.ParseXAPrepare(body)
@@ -54,13 +54,13 @@ func (r *Reader) xaPrepare(body []byte) (*Transaction, error) {
 		return nil, fmt.Errorf("%w: %w", wire.ErrCorrupt, err)
 	}
 	if p.OnePhase {
-		return r.commit(r.group.rows), nil
+		return r.commit(r.current.rows), nil
 	}
 	if r.xa.touched != nil {
 		r.xa.touched[p.Branch] = struct{}{}
 	}
-	g := &r.group
-	b := &branch{micros: g.commitMicros, updates: r.takeUpdates(), otherChange: g.otherChange}
+	g := &r.current
+	b := &branch{micros: g.commitMicros, updates: r.takeUpdates(), changedNonOutbox: g.changedNonOutbox}
 	changed := b.micros
 	if old := r.xa.branches[p.Branch]; old != nil {
 		changed = min(changed, old.micros)
@@ -85,8 +85,8 @@ func (r *Reader) xaPrepare(body []byte) (*Transaction, error) {
 		}
 		b.rows, g.rows = g.rows, r.buf.newLog()
 	}
-	if g.wide {
-		b.prepared = append(b.prepared, r.addRest())
+	if g.hasExtra {
+		b.prepared = append(b.prepared, r.addExtraNumbers())
 	}
 	b.prepared = append(b.prepared, single(g.gtid))
 	r.xa.branches[p.Branch] = b
@@ -94,7 +94,7 @@ func (r *Reader) xaPrepare(body []byte) (*Transaction, error) {
 	// The Reader's own position includes the PREPARE, so that a reconnect does not read it again. The steps that it
 	// returns do not, so that a restart does.
 	r.gtids.seen.Add(g.gtid)
-	r.closeGroup()
+	r.closeTx()
 	return nil, nil
 }
 
@@ -115,15 +115,15 @@ func (r *Reader) countBranches(micros int64) {
 	m.xaOldest.Store(oldest)
 }
 
-// xaStatement handles the XA statements of the stream.
-func (r *Reader) xaStatement(text []byte) (*Transaction, error) {
+// handleXAStatement handles the XA statements of the stream.
+func (r *Reader) handleXAStatement(text []byte) (*Transaction, error) {
 	x, err := event.ParseXAStatement(text)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", wire.ErrCorrupt, err)
 	}
 	switch x.Verb {
 	case event.XAStart:
-		r.group.begun = true
+		r.current.begun = true
 		return nil, nil
 	case event.XAEnd:
 		return nil, nil
@@ -135,11 +135,11 @@ func (r *Reader) xaStatement(text []byte) (*Transaction, error) {
 	if b == nil {
 		if x.Verb == event.XACommit {
 			const what = "has an XA COMMIT, but its XA PREPARE was skipped or came before the relay's first position"
-			if err := r.unknownBranch(r.group.gtid, x.Branch, what); err != nil {
+			if err := r.unknownBranch(r.current.gtid, x.Branch, what); err != nil {
 				return nil, err
 			}
 		}
-		return r.commit(r.group.rows), nil
+		return r.commit(r.current.rows), nil
 	}
 	delete(r.xa.branches, x.Branch)
 	r.countBranches(b.micros)
@@ -147,16 +147,16 @@ func (r *Reader) xaStatement(text []byte) (*Transaction, error) {
 		r.pending.add(p)
 	}
 	if x.Verb == event.XACommit {
-		r.group.updates, r.group.otherChange = b.updates, b.otherChange
+		r.current.updates, r.current.changedNonOutbox = b.updates, b.changedNonOutbox
 	}
 	if b.rows == nil {
-		return r.commit(r.group.rows), nil
+		return r.commit(r.current.rows), nil
 	}
 	if x.Verb == event.XARollback {
 		b.rows.Discard()
-		return r.commit(r.group.rows), nil
+		return r.commit(r.current.rows), nil
 	}
-	r.xa.lent = b.rows
+	r.xa.returned = b.rows
 	tx := r.commit(b.rows)
 	tx.prepared = b.prepared
 	return tx, nil
@@ -164,7 +164,7 @@ func (r *Reader) xaStatement(text []byte) (*Transaction, error) {
 
 // unknownBranch halts at transaction g, or applies the user's policy, when the committed rows of a branch are unknown.
 func (r *Reader) unknownBranch(g gtid.GTID, name event.XABranch, what string) error {
-	if !r.o.SkipUnknownXA {
+	if !r.opts.SkipUnknownXA {
 		return &SourceError{
 			Reason: ReasonUnknownXA, GTID: g.String(), Hint: hintInsertAgain,
 			Detail: fmt.Sprintf("XA branch %s %s, so its outbox rows are unknown (source.on_unknown_xa: halt)", name, what),
@@ -172,7 +172,7 @@ func (r *Reader) unknownBranch(g gtid.GTID, name event.XABranch, what string) er
 	}
 	r.metrics.unknownXA.Inc()
 	if !r.watched.empty() {
-		r.lose(&loss.Loss{
+		r.reportLoss(&loss.Loss{
 			Reason: loss.Skipped, Detail: fmt.Sprintf("transaction %s has an unknown XA branch (source.on_unknown_xa: skip)", g),
 		})
 		r.log.Warn("skipping an XA branch; any outbox rows that it committed are not published (source.on_unknown_xa: skip)",

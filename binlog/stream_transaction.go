@@ -9,23 +9,23 @@ import (
 	"outbox-relay/binlog/internal/rowbuf"
 )
 
-// group is the transaction being read: everything between a GTID event and the event that ends it.
-type group struct {
-	open         bool
-	gtid         gtid.GTID
-	commitMicros int64
-	originalTime bool // commitMicros is that of the first server, so it can reveal a reused GTID
-	known        bool // already read, and resent
-	begun        bool // BEGIN or XA START was seen
-	ddl          bool // MariaDB flags it as DDL; with begun it is a CREATE TABLE ... SELECT
-	wide         bool // it adds more than its GTID to the position; see flavor.rest
-	own, others  bool // it wrote to Options.Own; it wrote to another or an unknown table
-	otherChange  bool // it changed a table that is not an outbox table; see Transaction.Alone
-	triggers     bool // MariaDB says that a table of the latest statement has triggers
-	maps         []tableMap
-	variants     []caseVariant // among maps
-	rows         *rowbuf.Log
-	updates      UpdateWatch // nil until it updates a watched table
+// currentTx is the transaction being read: everything between a GTID event and the event that ends it.
+type currentTx struct {
+	open                  bool
+	gtid                  gtid.GTID
+	commitMicros          int64
+	originalTime          bool // commitMicros is that of the first server, so it can reveal a reused GTID
+	resent                bool // already read, and resent
+	begun                 bool // BEGIN or XA START was seen
+	ddl                   bool // MariaDB flags it as DDL; with begun it is a CREATE TABLE ... SELECT
+	hasExtra              bool // it adds more than its GTID to the position; see flavor.extraNumbers
+	wroteOwn, wroteOthers bool // it wrote to Options.Own; it wrote to another or an unknown table
+	changedNonOutbox      bool // it changed a table that is not an outbox table; see Transaction.Alone
+	triggers              bool // MariaDB says that a table of the latest statement has triggers
+	maps                  []tableMap
+	variants              []caseVariant // among maps
+	rows                  *rowbuf.Log
+	updates               UpdateWatch // nil until it updates a watched table
 }
 
 // tableMap is one TABLE_MAP of the current statement. table is nil for an unwatched table.
@@ -36,7 +36,7 @@ type tableMap struct {
 }
 
 // begin starts a group. It drops any remains of a cut connection, since the server resends the whole group.
-func (g *group) begin(h *event.GTID, headerSeconds uint32) {
+func (g *currentTx) begin(h *event.GTID, headerSeconds uint32) {
 	g.drop()
 	g.open = true
 	g.gtid = h.GTID
@@ -54,25 +54,25 @@ func commitTimeOf(h *event.GTID, headerSeconds uint32) int64 {
 }
 
 // drop forgets an unfinished group.
-func (g *group) drop() {
+func (g *currentTx) drop() {
 	g.rows.Reset()
 	g.updates = nil
 	g.open = false
-	g.known = false
+	g.resent = false
 	g.begun = false
 	g.ddl = false
-	g.wide = false
-	g.own = false
-	g.others = false
-	g.otherChange = false
+	g.hasExtra = false
+	g.wroteOwn = false
+	g.wroteOthers = false
+	g.changedNonOutbox = false
 	g.endStatement()
 }
 
 // endStatement forgets the table maps, which are valid for one statement.
-func (g *group) endStatement() { g.maps, g.variants = g.maps[:0], g.variants[:0] }
+func (g *currentTx) endStatement() { g.maps, g.variants = g.maps[:0], g.variants[:0] }
 
 // table finds the table of a row event.
-func (g *group) table(id uint64) (*event.Table, bool) {
+func (g *currentTx) table(id uint64) (*event.Table, bool) {
 	for i := len(g.maps) - 1; i >= 0; i-- {
 		if g.maps[i].id == id {
 			return g.maps[i].table, true
@@ -88,11 +88,11 @@ type branch struct {
 	rows     *rowbuf.Log  // nil if it has none
 	updates  UpdateWatch  // likewise
 
-	otherChange bool // as in group; the XA COMMIT is a group of its own, which shows no changes
+	changedNonOutbox bool // as in group; the XA COMMIT is a group of its own, which shows no changes
 }
 
-// pendingStep collects the transactions that the Reader has read and not yet returned.
-type pendingStep struct {
+// pendingResult collects the transactions that the Reader has read and not yet returned.
+type pendingResult struct {
 	ranges    []gtid.Range
 	count     int
 	own       int       // how many of them wrote only to Options.Own
@@ -102,11 +102,11 @@ type pendingStep struct {
 }
 
 // due reports whether there is a step to return.
-func (s *pendingStep) due() bool { return s.count > 0 || len(s.ranges) > 0 }
+func (s *pendingResult) due() bool { return s.count > 0 || len(s.ranges) > 0 }
 
 // add merges g with its neighbors among the newest ranges. A server with several sources alternates between a few
 // UUIDs, and their numbers may arrive out of order. The order of ranges within a step has no meaning.
-func (s *pendingStep) add(g gtid.Range) {
+func (s *pendingResult) add(g gtid.Range) {
 	if n := len(s.ranges); n > 0 {
 		if p := &s.ranges[n-1]; p.Last+1 == g.First && p.UUID == g.UUID && p.Tag == g.Tag && n == 1 {
 			p.Last = g.Last
@@ -126,7 +126,7 @@ func (s *pendingStep) add(g gtid.Range) {
 }
 
 // moveTo fills t and starts the next step.
-func (s *pendingStep) moveTo(t *Transaction) {
+func (s *pendingResult) moveTo(t *Transaction) {
 	t.Ranges = append(t.Ranges[:0], s.ranges...)
 	s.ranges = s.ranges[:0]
 	t.Lost, s.lost = s.lost, nil
