@@ -63,6 +63,9 @@ type fileScan struct {
 	latestCommit   uint32           // the latest commit time, in Unix seconds, among those that the server executed
 }
 
+// wholeFile and firstGTIDOnly say how far scan reads.
+const wholeFile, firstGTIDOnly = false, true
+
 // scan reads the GTIDs of a file, or only its first GTID if onlyFirst is set. Damage ends the scan without an error,
 // because the Reader reports the damage when it reads the file.
 func (a *archive) scan(ctx context.Context, f *archivedFile, onlyFirst bool) (*fileScan, error) {
@@ -135,7 +138,7 @@ func (s *fileScan) addSequenceNumber(id gtid.GTID) {
 // ensureScanned scans the whole file into f.contents, unless that has been done.
 func (a *archive) ensureScanned(ctx context.Context, f *archivedFile) (err error) {
 	if f.contents == nil {
-		f.contents, err = a.scan(ctx, f, false)
+		f.contents, err = a.scan(ctx, f, wholeFile)
 	}
 	return err
 }

@@ -46,7 +46,7 @@ func (a *archive) startingGTIDs(ctx context.Context, f *archivedFile) (_ *gtid.S
 		return f.Before, nil
 	}
 	if f.opening == nil {
-		if f.opening, err = a.scan(ctx, f, true); err != nil {
+		if f.opening, err = a.scan(ctx, f, firstGTIDOnly); err != nil {
 			return nil, err
 		}
 	}

@@ -35,6 +35,9 @@ type columnTracker struct {
 	listed    bool        // the tables of patterns have been looked up
 }
 
+// fromBinlog and fromLookup say where a refined layout comes from: DDL and table maps, or the server's catalog.
+const fromBinlog, fromLookup = false, true
+
 func (c *columnTracker) open(r *Reader) error {
 	c.reader, c.assumed = r, map[gtid.GTID][]ddl.Assumption{}
 	for _, text := range r.opts.AssumeColumns {
@@ -75,27 +78,23 @@ func (c *columnTracker) connected() {
 	}
 }
 
-// dropLayouts is called when the reader continues without transactions that were lost or purged. Either set may be nil.
-func (c *columnTracker) dropLayouts(lost, gap *gtid.Set) {
-	if lost != nil || gap != nil {
-		c.absent = nil
+// dropLayoutsForLost is called when transactions leave the position. Their DDL has not happened on the new server.
+func (c *columnTracker) dropLayoutsForLost(lost *gtid.Set) {
+	for _, name := range c.Names() {
+		c.invalidate(name)
 	}
-	if lost != nil {
-		for _, name := range c.Names() {
-			c.invalidate(name)
-		}
-		c.RollBack(lost)
-		c.listed = false
-	}
-	if gap == nil {
-		return
-	}
+	c.RollBack(lost)
+	c.absent, c.listed = nil, false
+}
+
+// dropLayoutsForGap is called when the Reader skips purged transactions, which may hide any DDL.
+func (c *columnTracker) dropLayoutsForGap(gap *gtid.Set) {
 	last := layouts.EndOfGap(gap)
-	for _, name := range c.Names() { // the gap may hide any DDL
+	for _, name := range c.Names() {
 		c.Begin(name, last, nil)
 		c.invalidate(name)
 	}
-	c.listed = false
+	c.absent, c.listed = nil, false
 }
 
 // key returns the spelling under which a table is remembered.
@@ -170,7 +169,7 @@ func (c *columnTracker) layoutOf(t *event.Table) (ddl.Layout, error) {
 	layout, mismatch := known.Verify(t)
 	if mismatch == nil {
 		if !known.IsExact() || known.Hashes() != layout.Hashes() {
-			c.Refine(key, layout, false)
+			c.Refine(key, layout, fromBinlog)
 		}
 		return layout, nil
 	}
@@ -187,7 +186,7 @@ func (c *columnTracker) layoutOf(t *event.Table) (ddl.Layout, error) {
 	}
 	if found.err == nil && len(found.layout) == len(known) { // the table may have gained a long unique key
 		if layout, err := known.WithHashes(found.layout.Hashes()).Verify(t); err == nil {
-			c.Refine(key, layout, true)
+			c.Refine(key, layout, fromLookup)
 			return layout, nil
 		}
 	}
@@ -203,7 +202,7 @@ func (c *columnTracker) layoutOf(t *event.Table) (ddl.Layout, error) {
 	case found.err != nil:
 		err = found.err
 	case err == nil:
-		c.Refine(key, layout, true)
+		c.Refine(key, layout, fromLookup)
 		return layout, nil
 	case len(found.alters) > 0:
 		err = fmt.Errorf("ALTER TABLE in transaction %s changed them later, and %w", found.alters[0].gtid, err)

@@ -131,7 +131,7 @@ func (c *columnTracker) remember(results lookupResults) {
 	learned := 0
 	for name, result := range results {
 		if result.err == nil && (c.Current(name) == nil || c.incomplete(name) && result.layout.IsExact()) {
-			c.Refine(name, result.layout, true)
+			c.Refine(name, result.layout, fromLookup)
 			learned++
 		}
 	}

@@ -114,9 +114,12 @@ func Literal(s string) string { return sqlname.Literal(s) }
 
 // redial opens another connection to s. It returns mysqlconn.ErrOtherServer if the address leads only to other servers.
 func redial(ctx context.Context, l Login, s *Server) (*Conn, error) {
-	c, err := mysqlconn.DialUntil(ctx, l, func(c *mysqlconn.Conn) error { return (*Conn)(c).checkRole(ctx, s, false) })
+	c, err := mysqlconn.DialUntil(ctx, l, func(c *mysqlconn.Conn) error { return (*Conn)(c).checkRole(ctx, s, anyRole) })
 	return (*Conn)(c), err
 }
+
+// anyRole makes a check accept a read-only server too. It is the opposite of Options.Primary.
+const anyRole = false
 
 // checkRole verifies that the connection reaches s, and with primary that s is writable.
 func (c *Conn) checkRole(ctx context.Context, s *Server, primary bool) error {

@@ -43,6 +43,11 @@ func (c *Conn) checkServer(s *Server, tables []TableName, primary bool) (*server
 	return report, nil
 }
 
+// replicationState is checkServer for a caller that needs neither a check of table filters nor a writable server.
+func (c *Conn) replicationState(s *Server) (*servercheck.Report, error) {
+	return c.checkServer(s, nil, anyRole)
+}
+
 func checkOptions(tables []TableName, primary bool) servercheck.Options {
 	o := servercheck.Options{Primary: primary}
 	for _, t := range tables {

@@ -143,7 +143,7 @@ func mariaDBCommitTime(ctx context.Context, l Login, s *Server, id gtid.GTID) (n
 		if _, err := c.Query(ctx, queryTimeout, "SET @slave_connect_state='"+strings.Join(state, ",")+"'"); err != nil {
 			return err
 		}
-		return c.requestDumpAt(0, "", wire.FileStart)
+		return c.requestDumpAt(shortDumpID, "", wire.FileStart)
 	}
 	err = readShortDump(ctx, l, s, request, func(ev *wire.Event) bool {
 		if ev.Type == event.TypeMariaDBGTID {

@@ -74,7 +74,7 @@ func (f mysqlFlavor) beginTx(ev *wire.Event) error {
 		return fmt.Errorf("%w: %w", wire.ErrCorrupt, err)
 	}
 	if g.Anonymous {
-		return r.halt(ReasonGTIDMode, "the binlog holds a transaction without GTID at "+r.coordinates(), hintAnonymous, nil)
+		return r.halt(ReasonGTIDMode, "the binlog holds a transaction without GTID at "+r.coordinates(), hintAnonymous)
 	}
 	if r.current.open {
 		return r.unexpectedEvent("transaction %s begins inside the previous one", g.GTID)

@@ -64,7 +64,8 @@ func (g *filterGate) check(c *Conn) error {
 	if err != nil {
 		return err
 	}
-	if err := m.health.reject(m.server, findings, true); err != nil {
+	const replica = true // the gate sees only replicated transactions
+	if err := m.health.reject(m.server, findings, replica); err != nil {
 		return err
 	}
 	g.admitted = executed

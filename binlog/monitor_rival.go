@@ -19,6 +19,8 @@ const (
 	rivalPeriods = 3
 	// rivalFiles bounds the binlog files that are searched for rows from before the first check.
 	rivalFiles = 3
+	// anyOrigin makes findRow accept every server id.
+	anyOrigin = 0
 )
 
 // statePair is the state of the dump's server and, just afterwards, of another one.
@@ -125,7 +127,7 @@ func (m *monitor) searchByGTID(c *Conn, s *suspect, now *statePair) (err error) 
 		return nil
 	case s.missed == nil && s.searched != nil:
 		from := s.searched.theirs.Executed
-		s.missed, err = m.findRow(c.login(), now.theirs, from, gtid.Minus(lacking, from), 0)
+		s.missed, err = m.findRow(c.login(), now.theirs, from, gtid.Minus(lacking, from), anyOrigin)
 		return err
 	}
 	s.missed = nil
@@ -142,7 +144,7 @@ func (m *monitor) searchByGTID(c *Conn, s *suspect, now *statePair) (err error) 
 		if err != nil {
 			return err
 		}
-		if s.missed, err = m.findRow(c.login(), now.theirs, from, gtid.Minus(lacking, from), 0); err != nil {
+		if s.missed, err = m.findRow(c.login(), now.theirs, from, gtid.Minus(lacking, from), anyOrigin); err != nil {
 			return err
 		}
 		lacking = gtid.Intersect(lacking, from)
@@ -205,7 +207,7 @@ func (m *monitor) findRow(l Login, s *Server, from, among *gtid.Set, origin uint
 		return nil, nil
 	}
 	err := m.search(l, s, from, func(at scanPoint) bool {
-		if at.inserted && among.Contains(at.gtid) && (origin == 0 || origin == at.event.ServerID) {
+		if at.inserted && among.Contains(at.gtid) && (origin == anyOrigin || origin == at.event.ServerID) {
 			found = new(gtid.Set)
 			found.Add(at.gtid)
 		}

@@ -152,8 +152,7 @@ func (c *Conn) tryPosition(ctx context.Context, s *Server, o Options) (r *Reader
 		return nil, change, err
 	}
 
-	// Get the server's replication state. The arguments request no check of table filters, and accept a read-only server.
-	report, err := c.checkServer(s, nil, false)
+	report, err := c.replicationState(s)
 	if err != nil {
 		return nil, change, err
 	}
@@ -371,7 +370,7 @@ func (c *Conn) HasExecuted(ctx context.Context, s *Server, set *gtid.Set) error 
 		waited := time.Since(began)
 		// A transaction moves from the relay log to gtid_owned, and from there to gtid_executed. Reading the three in the
 		// same order ensures that a transaction which moves meanwhile is seen in at least one of them.
-		report, err := c.checkServer(s, nil, false)
+		report, err := c.replicationState(s)
 		if err != nil {
 			return err
 		}
@@ -500,7 +499,7 @@ func (r *Reader) applyPositionChange(s *Server, change positionChange) {
 func (r *Reader) skipPurged(purged *gtid.Set) {
 	// The skipped transactions may have contained DDL or outbox rows. So the known column layouts cannot be trusted, and
 	// the transactions must not count as having had no rows. r.pending collects the ranges for the next result of Next.
-	r.columns.dropLayouts(nil, purged)
+	r.columns.dropLayoutsForGap(purged)
 	r.rowless.nextMayHaveRows = true
 	r.gtids.seen.AddSet(purged)
 	for g := range purged.Ranges() {
@@ -513,7 +512,7 @@ func (r *Reader) skipPurged(purged *gtid.Set) {
 // server assigned their GTIDs again, the new transactions would count as read. Next reports them in Transaction.Lost.
 func (r *Reader) removeFromPosition(lost *gtid.Set) {
 	// The lost transactions may have contained DDL, so the known column layouts cannot be trusted.
-	r.columns.dropLayouts(lost, nil)
+	r.columns.dropLayoutsForLost(lost)
 	r.gtids.seen.Subtract(lost)
 	if lost.Contains(r.gtids.location.Last) {
 		r.gtids.location.Micros = 0 // the last transaction read can no longer serve as the sample

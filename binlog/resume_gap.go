@@ -80,13 +80,13 @@ func (r *Reader) firstUnreadFile(ctx context.Context, c *Conn, s *Server) (strin
 				return "", err
 			}
 			empty = false
-			switch typ, info := e[2], e[5]; {
+			switch typ, info := e[eventType], e[eventInfo]; {
 			case strings.HasPrefix(typ, "Anonymous"):
 				return "", &SourceError{
-					Reason: ReasonGTIDMode, Hint: hintAnonymous, At: file + ":" + e[1],
+					Reason: ReasonGTIDMode, Hint: hintAnonymous, At: file + ":" + e[eventOffset],
 					Missing: r.unreadThroughFile(ctx, c, file),
 					Detail: fmt.Sprintf("the binlog of the server at %s holds a transaction without GTID at %s:%s, "+
-						"which MySQL does not send to a client that reads by GTID", s.Address, file, e[1]),
+						"which MySQL does not send to a client that reads by GTID", s.Address, file, e[eventOffset]),
 				}
 			case strings.HasPrefix(typ, "Gtid"):
 				if g, ok := parseGTIDNext(info); ok && !r.gtids.seen.Contains(g) {
@@ -102,8 +102,10 @@ func (r *Reader) firstUnreadFile(ctx context.Context, c *Conn, s *Server) (strin
 	return "", nil
 }
 
-// events yields the events of a file from an offset, as rows of SHOW BINLOG EVENTS. Column 1 is the event's offset, 2
-// its type, 4 the offset of the next event and 5 its description. The sequence ends after an error.
+// These are the indexes of columns of SHOW BINLOG EVENTS. eventEnd is the offset of the next event.
+const eventOffset, eventType, eventEnd, eventInfo = 1, 2, 4, 5
+
+// events yields the events of a file from an offset, as rows of SHOW BINLOG EVENTS. The sequence ends after an error.
 func (c *Conn) events(ctx context.Context, file string, from uint64) iter.Seq2[[]string, error] {
 	return func(yield func([]string, error) bool) {
 		for pos := strconv.FormatUint(max(from, wire.FileStart), 10); ; {
@@ -115,7 +117,7 @@ func (c *Conn) events(ctx context.Context, file string, from uint64) iter.Seq2[[
 			}
 
 			for _, e := range rows {
-				pos = e[4]
+				pos = e[eventEnd]
 				if !yield(e, nil) {
 					return
 				}
@@ -325,11 +327,11 @@ func (c *Conn) previousGTIDs(ctx context.Context, file string) (*gtid.Set, error
 	}
 
 	for _, e := range rows {
-		switch e[2] {
+		switch e[eventType] {
 		case "Previous_gtids":
-			return gtid.ParseSet(e[5])
+			return gtid.ParseSet(e[eventInfo])
 		case "Gtid_list":
-			return parseMariaDBState(e[5])
+			return parseMariaDBState(e[eventInfo])
 		}
 	}
 	return new(gtid.Set), nil

@@ -27,14 +27,18 @@ import (
 // probeBufferSize is the size of the read buffer of a short dump.
 const probeBufferSize = 64 << 10
 
+// shortDumpID is the server id with which a short dump is requested.
+const shortDumpID = 0
+
 // requestDumpAt requests a dump that starts at an offset of a file. The request has only 32 bits for the offset, so the
 // caller must rule out larger offsets. serverID selects the kind of dump:
-//   - A short dump passes 0. The dump then stops at the end of the binlog, and the server disconnects no other replica.
+//   - A short dump passes shortDumpID. The dump then stops at the end of the binlog, and the server disconnects no
+//     other replica.
 //   - The main dump passes the Reader's replica id. The dump then waits for new events.
 func (c *Conn) requestDumpAt(serverID uint32, file string, offset uint64) error {
 	const nonBlocking, wideHeartbeats = 1, 2
 	var flags uint16
-	if serverID == 0 {
+	if serverID == shortDumpID {
 		flags = nonBlocking
 	} else if !c.mariaDB() { // on MariaDB, the same bit requests the text of each statement
 		flags = wideHeartbeats
@@ -102,7 +106,7 @@ type binlogFileHeader struct {
 
 // readFileHeader reads the header of one of the server's binlog files. The result is meaningless after an error.
 func (c *Conn) readFileHeader(ctx context.Context, s *Server, file string) (b binlogFileHeader, err error) {
-	fromStart := func(c *Conn) error { return c.requestDumpAt(0, file, wire.FileStart) }
+	fromStart := func(c *Conn) error { return c.requestDumpAt(shortDumpID, file, wire.FileStart) }
 	err = readShortDump(ctx, c.login(), s, fromStart, func(ev *wire.Event) bool {
 		// The dump can send other events first. The format description overwrites their values, and ends the dump.
 		b.serverID, b.created = ev.ServerID, ev.Timestamp
@@ -157,7 +161,7 @@ func (c *Conn) inspectOffset(
 ) (between bool, micros int64, err error) {
 	between = true // stays true if no event follows the offset
 	started := false
-	err = readShortDump(ctx, c.login(), s, func(c *Conn) error { return c.requestDumpAt(0, file, at) },
+	err = readShortDump(ctx, c.login(), s, func(c *Conn) error { return c.requestDumpAt(shortDumpID, file, at) },
 		func(ev *wire.Event) bool {
 			// Skip the header events. started is set once the format description has arrived. In an encrypted MariaDB binlog,
 			// one more header event follows it.

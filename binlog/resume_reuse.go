@@ -256,7 +256,7 @@ func (p *commitTimeProbe) commitTime(n int64) (int64, error) {
 	if err := c.prepareDump(time.Second, ""); err != nil {
 		return 0, err
 	}
-	if err := c.requestDump(0, others); err != nil {
+	if err := c.requestDump(shortDumpID, others); err != nil {
 		return 0, err
 	}
 

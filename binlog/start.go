@@ -128,7 +128,8 @@ func (f *startFinder) tryServer(ctx context.Context, choice *startChoice) (*gtid
 		s.denied = nil
 	}
 	err = c.Delivers(s, nil, f.opts.Primary)
-	if e, ok := errors.AsType[*SourceError](err); err != nil && (!early || !ok || e.Reason != ReasonFormat) {
+	halt, halts := errors.AsType[*SourceError](err)
+	if tolerated := early && halts && halt.Reason == ReasonFormat; err != nil && !tolerated {
 		return nil, err
 	}
 	report, err := c.checkServer(s, f.opts.Tables, f.opts.Primary)

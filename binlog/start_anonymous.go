@@ -46,7 +46,7 @@ func (c *Conn) anonymousUntil(ctx context.Context, s *Server, position *gtid.Set
 			if err != nil {
 				return 0, err
 			}
-			switch typ := e[2]; {
+			switch typ := e[eventType]; {
 			case strings.HasPrefix(typ, "Gtid") && !anonymous:
 				return 0, nil
 			case strings.HasPrefix(typ, "Anonymous"):
@@ -73,7 +73,7 @@ func (c *Conn) anonymousBeside(ctx context.Context, s *Server, position *gtid.Se
 	others := s.Executed.Clone()
 	others.Remove(last)
 	files := 0
-	err = readShortDump(ctx, c.login(), s, func(c *Conn) error { return c.requestDump(0, others) },
+	err = readShortDump(ctx, c.login(), s, func(c *Conn) error { return c.requestDump(shortDumpID, others) },
 		func(ev *wire.Event) bool {
 			if ev.Type == event.TypeFormatDescription {
 				files++

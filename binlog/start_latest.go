@@ -288,10 +288,10 @@ func (f *startFinder) awaitVisible(ctx context.Context, c *Conn, s *Server) erro
 // event overtakes a commit, the snapshot position stays before it until the next write. It is false after an error.
 func (c *Conn) onlyCheckpoints(ctx context.Context, file string, from, to uint64) bool {
 	for e, err := range c.events(ctx, file, from) {
-		if err != nil || e[2] != "Binlog_checkpoint" {
+		if err != nil || e[eventType] != "Binlog_checkpoint" {
 			return false
 		}
-		if end, err := strconv.ParseUint(e[4], 10, 64); err == nil && end >= to {
+		if end, err := strconv.ParseUint(e[eventEnd], 10, 64); err == nil && end >= to {
 			return true
 		}
 	}

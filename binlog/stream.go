@@ -122,7 +122,7 @@ func (r *Reader) unknownUnlessIgnorable(ev *wire.Event) error {
 		return nil
 	}
 	detail := fmt.Sprintf("the binlog holds an event of unknown type %d (%s) at %s", ev.Type, ev.Type, r.coordinates())
-	return r.halt(ReasonUnknownEvent, detail, hintNewer, nil)
+	return r.halt(ReasonUnknownEvent, detail, hintNewer)
 }
 
 const (
@@ -135,12 +135,12 @@ func (r *Reader) coordinates() string { return fmt.Sprintf("%s:%d", r.dump.file,
 
 // unexpectedEvent returns the halt for a sequence of events that no known server writes.
 func (r *Reader) unexpectedEvent(format string, args ...any) error {
-	return r.halt(ReasonUnknownEvent, fmt.Sprintf(format, args...)+" at "+r.coordinates(), hintReport, nil)
+	return r.halt(ReasonUnknownEvent, fmt.Sprintf(format, args...)+" at "+r.coordinates(), hintReport)
 }
 
 // halt returns a halt that names the open transaction, which is what the operator can skip.
-func (r *Reader) halt(reason Reason, detail, hint string, err error) error {
-	return &SourceError{Reason: reason, GTID: r.openGTID(), Detail: detail, Hint: hint, Err: err}
+func (r *Reader) halt(reason Reason, detail, hint string) error {
+	return &SourceError{Reason: reason, GTID: r.openGTID(), Detail: detail, Hint: hint}
 }
 
 func (r *Reader) requireTx(t event.Type) error {
@@ -174,7 +174,8 @@ func (r *Reader) handleRotate(ev *wire.Event) error {
 func (r *Reader) handleFormatDescription(ev *wire.Event) error {
 	format, err := event.ParseFormatDescription(ev.Body)
 	if err != nil {
-		return r.halt(ReasonUnsupportedServer, fmt.Sprintf("binlog %s has an unknown format", r.dump.file), hintNewer, err)
+		detail := fmt.Sprintf("binlog %s has an unknown format", r.dump.file)
+		return &SourceError{Reason: ReasonUnsupportedServer, GTID: r.openGTID(), Detail: detail, Hint: hintNewer, Err: err}
 	}
 	r.watched.setFormat(format)
 	return r.flavor.otherEvent(ev)

@@ -30,7 +30,7 @@ func ColumnsForCatchUp(
 	m.Forget(table)
 	var then ddl.Layout
 	if json.Unmarshal(layout, &then) == nil {
-		m.Refine(table, then, true)
+		m.Refine(table, then, fromLookup)
 	}
 	changed, _ := m.Encode() // it holds only plain values
 	return changed

@@ -42,7 +42,7 @@ func (r *Reader) conversionOf(t *event.Table) (*rowbuf.Conversion, error) {
 			return nil, r.halt(ReasonColumnsUnknown,
 				fmt.Sprintf("column %d of %s has the time format of MariaDB 5.3, whose length is not in the binlog",
 					i+1, quote.Terminal(t.Schema+"."+t.Name)),
-				"with mysql56_temporal_format=ON, run ALTER TABLE ... FORCE; "+hintInsertAgain, nil)
+				"with mysql56_temporal_format=ON, run ALTER TABLE ... FORCE; "+hintInsertAgain)
 		}
 		c.Needed = c.Needed || col.Compressed
 	}

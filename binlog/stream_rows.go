@@ -139,7 +139,7 @@ func (r *Reader) handleFragment(ev *wire.Event) error {
 	}
 	return r.halt(ReasonUnknownEvent, "a statement on an outbox table at "+r.coordinates()+
 		" has a row event in fragments (PARTIAL_ROW_DATA), which the relay cannot read",
-		"raise binlog_row_event_fragment_threshold above the size of the largest row; "+hintInsertAgain, nil)
+		"raise binlog_row_event_fragment_threshold above the size of the largest row; "+hintInsertAgain)
 }
 
 // keepRows logs an insert into a watched table and skips any other row event. bigHead is the part of a large event that

@@ -62,17 +62,17 @@ func (r *Reader) handleQuery(ev *wire.Event) (*Transaction, error) {
 			return nil, err
 		}
 		return nil, r.halt(ReasonStatementWrite, "the transaction at "+r.coordinates()+" was rolled back to a savepoint "+
-			"that cannot be identified, so its committed outbox rows are unknown", hintInsertAgain, nil)
+			"that cannot be identified, so its committed outbox rows are unknown", hintInsertAgain)
 	case event.StatementXA:
 		return r.handleXAStatement(q.Text)
 	}
 	g.wroteOthers = true
 	g.changedNonOutbox = true // the binlog does not show which tables a statement has changed
-	st := r.statementOf(q)
+	st, whole := r.statementOf(q), ev.Big == nil
 	if !g.begun {
 		r.tableChecks.schemaChanged()
 		if st.CreatesWithRows() {
-			if err := r.checkStatement(q, ev.Big == nil); err != nil {
+			if err := r.checkStatement(q, whole); err != nil {
 				return nil, err
 			}
 		}
@@ -80,12 +80,12 @@ func (r *Reader) handleQuery(ev *wire.Event) (*Transaction, error) {
 		r.columns.applyStatement(ev, q)
 		return r.commit(g.rows), nil // DDL and the like: a group of its own
 	}
-	if ev.Big == nil && st.DefinesTable() { // CREATE TABLE ... SELECT, where it does not end in START TRANSACTION
+	if whole && st.DefinesTable() { // CREATE TABLE ... SELECT, where it does not end in START TRANSACTION
 		r.tableChecks.schemaChanged()
 		r.columns.applyStatement(ev, q)
 		return nil, nil
 	}
-	return nil, r.checkStatement(q, ev.Big == nil)
+	return nil, r.checkStatement(q, whole)
 }
 
 // loggedStatement returns a statement of the open transaction with the state that decides its meaning.
@@ -208,7 +208,7 @@ func (r *Reader) checkStatement(q event.Query, whole bool) error {
 		hint = "if no trigger on that table writes to an outbox, add it to source.allow_statement_writes and restart"
 	}
 	return r.halt(ReasonStatementWrite, fmt.Sprintf("a statement-format change %s at %s may have written outbox rows "+
-		"that are not in the binlog: %s (source.on_statement_write: halt)", where, r.coordinates(), risk), hint, nil)
+		"that are not in the binlog: %s (source.on_statement_write: halt)", where, r.coordinates(), risk), hint)
 }
 
 // noteRetiredStatement is like noteRetired for a change in statement format. Removing a table's rule gets the relay

@@ -23,6 +23,9 @@ type watched struct {
 	dialect dialect
 }
 
+// ignoreCase and matchCase say how a name is compared with a pattern.
+const ignoreCase, matchCase = true, false
+
 // maxMatched bounds watched.matched. At the limit it is cleared, and each table's next TABLE_MAP is parsed again.
 const maxMatched = 2000
 
@@ -87,8 +90,8 @@ func (w *watched) lookUp(schema, table []byte) (found *watchedTable, variantOf *
 		}
 	}
 	for i := range w.patterns {
-		if p := &w.patterns[i]; !prefixDiffers(p.Name, table) && p.Matches(schema, table, true) {
-			if w.fold || p.Matches(schema, table, false) {
+		if p := &w.patterns[i]; !prefixDiffers(p.Name, table) && p.Matches(schema, table, ignoreCase) {
+			if w.fold || p.Matches(schema, table, matchCase) {
 				return w.match(schema, table), nil
 			}
 			variantOf = p
@@ -147,7 +150,7 @@ func (w *watched) hasSchema(schema []byte) bool {
 			return true
 		}
 	}
-	return slices.ContainsFunc(w.patterns, func(p TableName) bool { return wildcard.Match(p.Schema, schema, true) })
+	return slices.ContainsFunc(w.patterns, func(p TableName) bool { return wildcard.Match(p.Schema, schema, ignoreCase) })
 }
 
 // columnsOf returns the columns that a TABLE_MAP body describes.

@@ -70,7 +70,7 @@ func (r *Reader) checkCase(id uint64) error {
 				fmt.Sprintf("rows were inserted into %q, which matches %q ignoring case but was not found at startup",
 					v.name, v.rule),
 				`to publish them, add "from: latest" to the rule and restart; `+
-					"if the relay cannot see the table, also copy the rule with the table's exact name", nil)
+					"if the relay cannot see the table, also copy the rule with the table's exact name")
 		}
 		exact := v.exact()
 		exists, err := r.lookUpTable(exact, func(c *Conn) (bool, error) { return r.watchedExists(c, exact) })
@@ -82,7 +82,7 @@ func (r *Reader) checkCase(id uint64) error {
 				fmt.Sprintf("rows were inserted into %q, but the rule names %q, which cannot be found; "+
 					"table names are case-sensitive on this server", v.name, exact),
 				`to publish them, correct the case in the rule, add "from: latest" to it and reload; `+
-					"if both tables exist, grant the relay SELECT on the rule's table and reload", nil)
+					"if both tables exist, grant the relay SELECT on the rule's table and reload")
 		}
 		r.tableChecks.distinct.add(v.name)
 		r.log.Warn("not publishing a table whose name differs from a watched table's only in case",
@@ -94,10 +94,10 @@ func (r *Reader) checkCase(id uint64) error {
 // exact returns the variant's name with the rule's spelling in the parts that differ. It may be a pattern.
 func (v caseVariant) exact() TableName {
 	exact := v.name
-	if !wildcard.Match(v.rule.Schema, v.name.Schema, false) {
+	if !wildcard.Match(v.rule.Schema, v.name.Schema, matchCase) {
 		exact.Schema = v.rule.Schema
 	}
-	if !wildcard.Match(v.rule.Name, v.name.Name, false) {
+	if !wildcard.Match(v.rule.Name, v.name.Name, matchCase) {
 		exact.Name = v.rule.Name
 	}
 	return exact
@@ -106,7 +106,7 @@ func (v caseVariant) exact() TableName {
 // watchedExists reports whether there is evidence of a watched table with that name or pattern.
 func (r *Reader) watchedExists(c *Conn, name TableName) (bool, error) {
 	if name.IsPattern() {
-		tables, err := c.MatchingTables(r.ctx, lookupTimeout, name, false)
+		tables, err := c.MatchingTables(r.ctx, lookupTimeout, name, matchCase)
 		return len(tables) > 0, err
 	}
 	open := "SELECT 1 FROM " + sqlname.Quote(name.Schema) + "." + sqlname.Quote(name.Name) + " LIMIT 0"
