@@ -69,49 +69,72 @@ func (c *Conn) addPredecessors(ctx context.Context, s *Server, position *gtid.Se
 // PositionAt returns the position before the first transaction that committed at t or later. It usually reads up to
 // one binlog file. If that time is purged, the error is a *SourceError.
 func (c *Conn) PositionAt(ctx context.Context, s *Server, t time.Time) (*gtid.Set, error) {
-	return c.seek(ctx, s, t, 0, func(at scanPoint) bool {
-		micros := at.commitMicros
-		return at.open && (micros >= t.UnixMicro() || micros == t.Unix()*1e6) // some servers log whole seconds
-	})
+	const noSlack = 0
+	return c.seek(ctx, s, t, noSlack, func(at scanPoint) bool { return at.open && committedSince(at.commitMicros, t) })
 }
 
-// seek reads from the newest file that was begun before t until reached. A file's time is the start of the statement
-// that filled the one before, which can be much too early. So seek goes back until it has passed a transaction, in a
-// scan that starts at least slack before t.
+// committedSince reports whether a commit time is t or later. Some servers log whole seconds, so a time without a
+// fraction also counts if it is the second of t.
+func committedSince(micros int64, t time.Time) bool {
+	return micros >= t.UnixMicro() || micros == t.Unix()*1e6
+}
+
+// seek returns the position before the first transaction for which reached is true, which is expected at the time t.
+// The scan that finds the transaction starts at least slack before t, if the binlog goes back that far.
+//
+// A file's creation time is when the statement began that filled the file before, which can be long before that
+// statement's commit. So a scan proves nothing until it has passed a transaction that is too early. For example:
+//  1. A statement runs from 11:50 to 12:05 and fills binlog.000007, so binlog.000008 is dated 11:50.
+//  2. A search for 12:00 starts in binlog.000008. Its first transaction committed at 12:06, so the scan passes none.
+//  3. The search goes back to binlog.000007. It passes the transactions before 12:00, and stops at the next one.
 func (c *Conn) seek(
 	ctx context.Context, s *Server, t time.Time, slack time.Duration, reached func(scanPoint) bool,
 ) (*gtid.Set, error) {
+	passedOne := false // the latest scan has passed a transaction
+	scan := func(head *fileHead) (*gtid.Set, error) {
+		passedOne = false
+		return c.scanAfter(ctx, s, head.position, func(at scanPoint) bool {
+			stop := reached(at)
+			passedOne = passedOne || at.open && !stop
+			return stop
+		})
+	}
+
 	head, err := c.headReaching(ctx, s, t)
 	if err != nil {
 		return nil, err
 	}
-	passed := false
-	done := func(at scanPoint) bool {
-		stop := reached(at)
-		passed = passed || at.open && !stop
-		return stop
+	position, err := scan(head)
+	if err != nil {
+		return nil, err
 	}
-	position, err := c.scanAfter(ctx, s, head.position, done)
-	for early := t.Add(-slack); err == nil && head.begunBefore(t) && (!passed || !head.begunBefore(early)); {
-		t = time.Unix(int64(head.created), 0)
-		if passed {
-			t, passed = early, false
-		}
-		var earlier *gtid.Set
-		if head, err = c.headBefore(ctx, s, t); err == nil {
-			earlier, err = c.scanAfter(ctx, s, head.position, done)
-		}
-		if errors.As(err, new(*SourceError)) { // nothing earlier can be read
+
+	// head should be of a file that was begun before limit. If there is no such file, head is of the oldest one, and the
+	// search cannot go back any further.
+	for limit := t; head.begunBefore(limit); {
+		switch withSlack := t.Add(-slack); {
+		case !passedOne:
+			limit = time.Unix(int64(head.created), 0) // go back by one file
+		case !head.begunBefore(withSlack):
+			limit = withSlack
+		default:
 			return position, nil
 		}
-		if err != nil {
-			return nil, err
+
+		var earlier *gtid.Set
+		if head, err = c.headBefore(ctx, s, limit); err == nil {
+			earlier, err = scan(head)
 		}
-		if !earlier.ContainsSet(position) { // without an earlier file, the search may have started after a hole
+		switch {
+		case errors.As(err, new(*SourceError)): // nothing earlier can be read
+			return position, nil
+		case err != nil:
+			return nil, err
+		case !earlier.ContainsSet(position): // without an earlier file, the search may have started after a hole
 			position = earlier
 		}
 	}
-	return position, err
+	return position, nil
 }
 
 // headReaching is headBefore, but returns a *SourceError if a transaction before that head may have committed since t.
@@ -268,8 +291,7 @@ func (c *Conn) PositionBefore(ctx context.Context, s *Server, t time.Time) (*gti
 		t = t.Add(min(time.UnixMicro(s.clock).Sub(asked), 0))
 	}
 	position, err := c.seek(ctx, s, t, rewindSlack, func(at scanPoint) bool {
-		micros := max(at.commitMicros, at.immediateMicros)
-		return at.open && (micros >= t.UnixMicro() || micros == t.Unix()*1e6) // some servers log whole seconds
+		return at.open && committedSince(max(at.commitMicros, at.immediateMicros), t)
 	})
 	if err != nil || !position.ContainsSet(s.Purged) {
 		return position, err
