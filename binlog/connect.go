@@ -206,7 +206,8 @@ func (r *Reader) acceptServer(ctx context.Context, c *Conn) (*Server, *monitor, 
 		r.servers.readingReplica(s.UUID, mayHaveRows)
 	}
 	return s, &monitor{
-		health: &r.health, dump: c, server: &checked, instance: instance, report: report, tableFindings: tables,
+		opts: &r.opts, memory: &r.servers, rowless: &r.rowless, health: &r.health,
+		dump: c, server: &checked, instance: instance, report: report, tableFindings: tables,
 	}, nil
 }
 

@@ -94,7 +94,7 @@ func SearchForRivals(t *testing.T, r *Reader) func() *servercheck.Finding {
 		t.Fatal(err)
 	}
 	dump.Close() // the search needs only its login
-	m, known := &monitor{health: &r.health, dump: dump, ctx: t.Context()}, suspects{}
+	m, known := &monitor{opts: &r.opts, health: &r.health, dump: dump, ctx: t.Context()}, suspects{}
 	return func() *servercheck.Finding {
 		ours, report, err := m.health.inspectAt(m.ctx, m.dump.login())
 		if err != nil {

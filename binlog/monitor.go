@@ -32,6 +32,9 @@ var errBetterServer = errors.New("switching to a healthier server")
 // monitor repeats the server checks during a dump, on a second connection. It never halts the Reader: it ends the
 // dump, and the next connect decides what to do.
 type monitor struct {
+	opts     *Options
+	memory   *serverMemory
+	rowless  *rowlessTail
 	health   *health
 	dump     *Conn
 	server   *Server
@@ -62,7 +65,7 @@ func (m *monitor) start(ctx context.Context) {
 	m.stateAt = time.Now()
 	m.addressWatch = WatchAddress(m.ctx, m.dump.login(), m.instance, m.health.moveInterval)
 	m.done.Go(m.run)
-	if len(m.health.reader.opts.Addresses) > 1 {
+	if len(m.opts.Addresses) > 1 {
 		m.done.Go(m.watchRivals)
 	}
 }
@@ -86,15 +89,14 @@ func (m *monitor) endDump(why error) {
 }
 
 func (m *monitor) run() {
-	o := &m.health.reader.opts
-	period := int(min(max(o.Heartbeat, roleInterval), maxCheckInterval) / roleInterval)
+	period := int(min(max(m.opts.Heartbeat, roleInterval), maxCheckInterval) / roleInterval)
 	for tick, failures := 1, 0; backoff.Sleep(m.ctx, roleInterval) == nil; tick++ {
 		if m.borrowCheck() {
 			m.disconnectUnused()
 			continue
 		}
 		if tick%period != 0 {
-			if o.Primary {
+			if m.opts.Primary {
 				m.endDumpFor(m.withConn(m.checkRole))
 			}
 			continue
@@ -121,12 +123,10 @@ func (m *monitor) run() {
 // endDumpFor ends the dump if the result of a check forbids reading on. A check that merely fails does not: the dump
 // notices a dead server by itself. The exception is a primary that shuts down, which keeps its dumps open for seconds.
 func (m *monitor) endDumpFor(err error) {
-	var readOnly *notPrimaryError
-	primary := m.health.reader.opts.Primary
 	switch {
-	case isPermanent(err), errors.As(err, &readOnly), errors.Is(err, mysqlconn.ErrOtherServer):
+	case isPermanent(err), errors.As(err, new(*notPrimaryError)), errors.Is(err, mysqlconn.ErrOtherServer):
 		m.endDump(err)
-	case primary && (mysqlconn.HasCode(err, mysqlconn.CodeShutdown) || mysqlconn.Unreachable(err)):
+	case m.opts.Primary && (mysqlconn.HasCode(err, mysqlconn.CodeShutdown) || mysqlconn.Unreachable(err)):
 		m.endDump(fmt.Errorf("the server at %s is shutting down: %w", m.server.Address, err))
 	}
 }
@@ -163,7 +163,7 @@ func (m *monitor) disconnectUnused() {
 }
 
 func (m *monitor) checkRole(c *Conn) error {
-	return c.checkRole(m.ctx, m.server, m.health.reader.opts.Primary)
+	return c.checkRole(m.ctx, m.server, m.opts.Primary)
 }
 
 func (m *monitor) check(c *Conn) error {
@@ -189,30 +189,44 @@ func (m *monitor) check(c *Conn) error {
 	return nil
 }
 
-// switchIfBetter ends the dump of an unhealthy server if a healthier one can continue from the Reader's position.
+// switchIfBetter ends the dump of an unhealthy server if a healthier one can continue from the Reader's position. For
+// example, it leaves a replica whose replication has stopped once the primary can be reached.
 func (m *monitor) switchIfBetter() {
-	if rank(m.report) == servercheck.Warning || time.Now().Before(m.stayUntil) {
+	if healthy := rank(m.report) == servercheck.Warning; healthy || time.Now().Before(m.stayUntil) {
 		return
 	}
-	o, read := &m.health.reader.opts, m.position.Load()
-	if read.Kind() == gtid.KindFile { // valid on this server only
+	read := m.position.Load()
+	if read.Kind() == gtid.KindFile { // offsets are valid on this server only
 		return
 	}
-	needed := gtid.Minus(read, m.health.reader.servers.errantIn(read))
-	needed.Subtract(m.health.reader.rowless.intersect(read))
-	for _, l := range NewTour(o.Login, o.Addresses).Servers(m.ctx) {
-		s, report, err := m.health.inspectAt(m.ctx, l)                         // also the dump's own address
-		moved := l.Address == m.dump.login().Address && m.addressWatch.Moved() // perhaps to a copy with the same UUID
-		if err != nil || s.sameAs(m.server) && !moved || m.health.reader.servers.tiedElsewhere(s, read) != nil {
+
+	// Another server need not have the transactions that are known to have had no outbox rows.
+	needed := gtid.Minus(read, m.memory.errantIn(read))
+	needed.Subtract(m.rowless.intersect(read))
+
+	// The dump's own address is a candidate too. It may have moved to another server, even to a copy with the same UUID.
+	for _, l := range NewTour(m.opts.Login, m.opts.Addresses).Servers(m.ctx) {
+		s, report, err := m.health.inspectAt(m.ctx, l)
+		if err != nil {
 			continue
 		}
-		gap := gtid.Minus(s.Purged, read)
-		if rank(report) < rank(m.report) && m.health.reader.servers.forgottenIn(gap).Equal(gap) &&
-			(o.ContinueDiverged || s.withPredecessors(needed).ContainsSet(needed)) {
+		moved := l.Address == m.dump.login().Address && m.addressWatch.Moved()
+		isOther := moved || !s.sameAs(m.server)
+		if isOther && rank(report) < rank(m.report) && m.couldContinueOn(s, read, needed) {
 			m.endDump(fmt.Errorf("%w at %s", errBetterServer, l.At()))
 			return
 		}
 	}
+}
+
+// couldContinueOn predicts from the GTID sets whether comparePosition would accept s, so that a working dump is not
+// given up in vain. read is the Reader's position, and needed is the part of it that s must have.
+func (m *monitor) couldContinueOn(s *Server, read, needed *gtid.Set) bool {
+	// Forgotten transactions were read before they left the position, so their purge leaves no gap.
+	purgedUnread := gtid.Minus(s.Purged, read)
+	hasGap := !m.memory.forgottenIn(purgedUnread).Equal(purgedUnread)
+	diverges := !m.opts.ContinueDiverged && !s.withPredecessors(needed).ContainsSet(needed)
+	return !hasGap && !diverges && m.memory.tiedElsewhere(s, read) == nil
 }
 
 // addressFindings returns what the watch has found. A move makes the server stale, so that the Reader follows the
@@ -248,7 +262,7 @@ type passedCheck struct {
 // passedChecks holds the latest *passedCheck of each running monitor, by checkKey.
 var passedChecks sync.Map
 
-func (m *monitor) checkKey() checkKey { return checkKey{m.health.reader.opts.Name, m.instance} }
+func (m *monitor) checkKey() checkKey { return checkKey{m.opts.Name, m.instance} }
 
 // shareCheck offers the state s to other monitors, if m.report says that the server is healthy.
 func (m *monitor) shareCheck(began time.Time, s *Server) {
@@ -263,7 +277,7 @@ func (m *monitor) withdrawCheck() { passedChecks.Delete(m.checkKey()) }
 
 // borrowCheck reports whether a recent check of the relay's main Reader stands in for this monitor's own.
 func (m *monitor) borrowCheck() bool {
-	relay, _, secondary := strings.Cut(m.health.reader.opts.Name, "+")
+	relay, _, secondary := strings.Cut(m.opts.Name, "+")
 	if !secondary || rank(m.report) > servercheck.Warning {
 		return false
 	}

@@ -47,7 +47,7 @@ type suspects map[string]*suspect // by Login.At
 // watchRivals has its own goroutine, because a dead address may block.
 func (m *monitor) watchRivals() {
 	known := suspects{}
-	for backoff.Sleep(m.ctx, rivalPeriods*max(m.health.reader.opts.Heartbeat, time.Second)) == nil {
+	for backoff.Sleep(m.ctx, rivalPeriods*max(m.opts.Heartbeat, time.Second)) == nil {
 		var ours *Server
 		var report *servercheck.Report
 		if m.withConn(func(c *Conn) (err error) { ours, report, err = m.health.inspect(c); return err }) == nil {
@@ -61,8 +61,7 @@ func (m *monitor) findRival(known suspects, ours *Server, report *servercheck.Re
 	if rank(report) >= servercheck.Idle && !standsAlone(report) { // that finding explains why rows do not arrive
 		return nil
 	}
-	o := &m.health.reader.opts
-	for _, l := range NewTour(o.Login, o.Addresses).Servers(m.ctx) {
+	for _, l := range NewTour(m.opts.Login, m.opts.Addresses).Servers(m.ctx) {
 		if l.At() == m.dump.login().At() || !m.isRival(known, l, ours, report) {
 			continue
 		}
@@ -72,7 +71,7 @@ func (m *monitor) findRival(known suspects, ours *Server, report *servercheck.Re
 			Remedy: "if the application writes to that server, remove the servers that are missing those rows from " +
 				"source.address and restart; otherwise make that server read-only, and insert its outbox rows on the primary",
 		}
-		if !standsAlone(report) && !o.Primary {
+		if !standsAlone(report) && !m.opts.Primary {
 			f.Severity = servercheck.Stale
 		}
 		return f
@@ -223,12 +222,11 @@ func (m *monitor) findRow(l Login, s *Server, from, among *gtid.Set, origin uint
 func (m *monitor) search(l Login, s *Server, from *gtid.Set, done func(scanPoint) bool) error {
 	from, l.BinlogDir = from.Clone(), ""
 	from.AddSet(s.Purged)
-	relay := &m.health.reader.opts
 	o := scanOptions(l, from)
-	o.IgnoreStatementWrites = relay.IgnoreStatementWrites
-	o.AllowStatementWrites = relay.AllowStatementWrites
-	o.Own = relay.Own
-	r, err := newScanner(o, scanTargets{inserts: relay.Tables})
+	o.IgnoreStatementWrites = m.opts.IgnoreStatementWrites
+	o.AllowStatementWrites = m.opts.AllowStatementWrites
+	o.Own = m.opts.Own
+	r, err := newScanner(o, scanTargets{inserts: m.opts.Tables})
 	if err != nil {
 		return err
 	}
