@@ -56,9 +56,7 @@ func (c *columnTracker) scheduleAll() {
 // lookUpDue runs the scheduled lookup. A failure is reported only when a row needs the columns.
 func (c *columnTracker) lookUpDue() {
 	due, template := c.due, c.template
-	c.due = nil
-	c.template = TableName{}
-	c.lookupDue = false
+	c.due, c.template, c.lookupDue = nil, TableName{}, false
 	unknown := slices.DeleteFunc(slices.Clone(due), func(t TableName) bool { return !c.incomplete(t) })
 	unknown, from := c.reader.afterCatchUps(unknown)
 	if len(unknown) > 0 || c.mustList() {

@@ -70,8 +70,7 @@ func (r *Reader) connect(ctx context.Context) error {
 		if errors.Is(err, ErrFenced) {
 			return err
 		}
-		var c *ConnectError
-		permanent := isPermanent(err) || !r.retry.everConnected && errors.As(err, &c) && c.Lasting()
+		permanent := isPermanent(err) || !r.retry.everConnected && isLastingConnectError(err)
 		if err := r.retry.rotation.Failed(err, permanent); err != nil {
 			if e, ok := errors.AsType[*SourceError](err); !ok || !e.Unconfirmed {
 				r.retry.startOver()
@@ -135,12 +134,9 @@ func (r *Reader) connectTo(ctx context.Context, l Login) error {
 	}
 	r.metrics.connected.Set(1)
 	r.setStatus(func(s *Status) {
-		s.Connected = true
-		s.Searching = true
+		s.Connected, s.Searching = true, true
 		s.Since = time.Now()
-		s.Address = l.At()
-		s.Login = l
-		s.ServerUUID = r.dump.server.UUID
+		s.Address, s.Login, s.ServerUUID = l.At(), l, r.dump.server.UUID
 	})
 	r.log.Info("source connected", "address", l.At(), "version", s.Version, "server_uuid", s.UUID.String())
 	return nil

@@ -96,7 +96,7 @@ func (s *retryState) passOver(server *Server, report *servercheck.Report) error 
 		if other < own {
 			better = true
 		}
-		if !s.inRotation(address) {
+		if !s.rotation.servers.Has(address) { // its host name has stopped resolving to this IP address
 			delete(s.fallbacks, address)
 		}
 	}
@@ -105,11 +105,6 @@ func (s *retryState) passOver(server *Server, report *servercheck.Report) error 
 	}
 	s.fallbacks[server.Address] = own
 	return tryOthersFirst(findingAt(server, servercheck.Worst(report.Findings)))
-}
-
-// inRotation reports false for an IP address that its host name no longer resolves to.
-func (s *retryState) inRotation(address string) bool {
-	return s.rotation.servers.Has(address)
 }
 
 // tryOthersFirst returns a transient error, whatever the problem is.

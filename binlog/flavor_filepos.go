@@ -250,12 +250,9 @@ func (f *fileFlavor) changeOver() {
 	r := f.reader
 	r.pending.add(gtid.Range{UUID: f.next.UUID, Tag: f.next.Tag, First: 1, Last: gtid.MaxNumber})
 	r.gtids.seen = partOf(r.gtids.seen, gtid.KindMySQL)
-	place := &r.gtids.location
-	place.Server = r.dump.server.UUID
-	place.File = r.dump.file
-	place.Position = r.dump.pos
+	r.noteCoordinates()
 	if !r.gtids.hasSample() {
-		place.Last, place.Micros = gtid.GTID{}, 0
+		r.gtids.location.Last, r.gtids.location.Micros = gtid.GTID{}, 0
 	}
 	r.log.Info("the source has gtid_mode=ON; the position is a GTID set from now on",
 		"position", r.gtids.seen.String(), "before", f.next.String())

@@ -65,10 +65,7 @@ func ServersAfterMove(stored json.RawMessage, s *Server, position *gtid.Set) jso
 	if len(stored) > 0 && json.Unmarshal(stored, &facts) != nil {
 		return stored
 	}
-	facts.Node = nil
-	facts.Timed = nil
-	facts.Replicated = nil
-	facts.Rowless = nil
+	facts.Node, facts.Timed, facts.Replicated, facts.Rowless = nil, nil, nil, nil
 	if s != nil && s.Executed.ContainsSet(position) {
 		facts.Timed = s.newPositionTime(position)
 	}

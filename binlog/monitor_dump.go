@@ -108,9 +108,7 @@ func (v *dumpReview) review(s *Server, read *gtid.Set, file string, pos uint64) 
 	if file != v.file || pos != v.pos || read.Equal(s.Executed) {
 		v.stillReviews = 0
 	}
-	v.previous = s
-	v.file = file
-	v.pos = pos
+	v.previous, v.file, v.pos = s, file, pos
 	if v.stillReviews >= stillReviewsToReconnect {
 		return errDumpMismatch
 	}

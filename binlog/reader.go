@@ -364,8 +364,13 @@ func (r *Reader) Next(ctx context.Context) (*Transaction, error) {
 
 // isPermanent reports whether reconnecting cannot help.
 func isPermanent(err error) bool {
-	var s *SourceError
-	return errors.As(err, &s) || errors.Is(err, ErrFenced)
+	return errors.As(err, new(*SourceError)) || errors.Is(err, ErrFenced)
+}
+
+// isLastingConnectError reports whether a login failed for a reason that does not pass, such as a wrong password.
+func isLastingConnectError(err error) bool {
+	c, ok := errors.AsType[*ConnectError](err)
+	return ok && c.Lasting()
 }
 
 // classifyRead turns an error of the stream into a permanent one if reconnecting cannot help.
@@ -463,7 +468,8 @@ func (r *Reader) disconnect(err error) {
 	r.closeArchived()
 	if r.dump.monitor != nil {
 		if why := r.dump.monitor.stop(); why != nil && err != nil {
-			if err = why; !errors.Is(why, mysqlconn.ErrOtherServer) { // that one can repeat at once, so it keeps the backoff
+			err = why
+			if !errors.Is(why, mysqlconn.ErrOtherServer) { // that one can repeat at once, so it keeps the backoff
 				r.retry.rotation.Restart()
 			}
 		}
@@ -477,10 +483,8 @@ func (r *Reader) disconnect(err error) {
 	r.current.drop()
 	r.metrics.connected.Set(0)
 	r.setStatus(func(s *Status) {
-		s.Connected = false
-		s.Searching = false
-		s.Stale = ""
-		s.Idle = false
+		s.Connected, s.Searching = false, false
+		s.Stale, s.Idle = "", false
 		s.Since = time.Now()
 		s.failed(err)
 	})

@@ -69,8 +69,7 @@ func FirstPosition(ctx context.Context, o StartOptions) (*gtid.Set, error) {
 		if errors.As(err, new(*startError)) {
 			return nil, err
 		}
-		var c *ConnectError
-		permanent := isPermanent(err) || errors.As(err, &c) && c.Lasting()
+		permanent := isPermanent(err) || isLastingConnectError(err)
 		if !permanent {
 			choice.undecided++
 		}

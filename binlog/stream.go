@@ -229,7 +229,7 @@ func (r *Reader) incidentHalt(body []byte, id, at string) error {
 func (r *Reader) commit(rows *rowbuf.Log) *Transaction {
 	g := &r.current
 	r.gtids.seen.Add(g.gtid)
-	r.pending.add(gtid.Range{UUID: g.gtid.UUID, Tag: g.gtid.Tag, First: g.gtid.Number, Last: g.gtid.Number})
+	r.pending.add(single(g.gtid))
 	if g.hasExtra {
 		r.pending.add(r.addExtraNumbers())
 	}
@@ -257,8 +257,7 @@ func (r *Reader) endTx() {
 		r.pending.own++
 	}
 	r.pending.micros = r.current.commitMicros
-	r.gtids.location.Last = r.current.gtid
-	r.gtids.location.Micros = r.current.commitMicros
+	r.gtids.location.Last, r.gtids.location.Micros = r.current.gtid, r.current.commitMicros
 	if !r.current.originalTime { // replicas disagree on the time, so it cannot reveal a reused GTID
 		r.gtids.location.Last, r.gtids.location.Micros = gtid.GTID{}, 0
 	}
@@ -268,13 +267,17 @@ func (r *Reader) endTx() {
 // closeTx ends a completely read group. A new connection continues after it.
 func (r *Reader) closeTx() {
 	r.current.open = false
-	r.gtids.location.Server = r.dump.server.UUID
-	r.gtids.location.File = r.dump.file
-	r.gtids.location.Position = r.dump.pos
+	r.noteCoordinates()
 	r.current.maps = r.current.maps[:0]
 	r.retry.corrupt = 0
 	r.clearFailures()
 	r.pending.uncounted++
+}
+
+// noteCoordinates records the dump's coordinates as those after which a new connection continues.
+func (r *Reader) noteCoordinates() {
+	place := &r.gtids.location
+	place.Server, place.File, place.Position = r.dump.server.UUID, r.dump.file, r.dump.pos
 }
 
 // emitPending returns the pending transactions as a step without rows.
@@ -292,8 +295,7 @@ func (r *Reader) takePending() *Transaction {
 	t.GTIDText = t.GTIDText[:0]
 	t.HasRows, t.Alone = false, false
 	t.rows.stop()
-	t.File = r.dump.file
-	t.Position = r.dump.pos
+	t.File, t.Position = r.dump.file, r.dump.pos
 	t.Last = r.gtids.location.Last
 	t.CaughtUp = r.caughtUp()
 	r.flushMetrics()

@@ -57,14 +57,8 @@ func commitTimeOf(h *event.GTID, headerSeconds uint32) int64 {
 func (g *currentTx) drop() {
 	g.rows.Reset()
 	g.updates = nil
-	g.open = false
-	g.resent = false
-	g.begun = false
-	g.ddl = false
-	g.hasExtra = false
-	g.wroteOwn = false
-	g.wroteOthers = false
-	g.changedNonOutbox = false
+	g.open, g.resent, g.begun, g.ddl, g.hasExtra = false, false, false, false, false
+	g.wroteOwn, g.wroteOthers, g.changedNonOutbox = false, false, false
 	g.endStatement()
 }
 
@@ -132,7 +126,6 @@ func (s *pendingResult) moveTo(t *Transaction) {
 	t.Lost, s.lost = s.lost, nil
 	t.Own = s.own > 0 && s.own == s.count
 	t.Transactions = s.count
-	s.count = 0
-	s.own = 0
+	s.count, s.own = 0, 0
 	t.CommitMicros = s.micros
 }
