@@ -21,43 +21,46 @@ type archive struct {
 	// These describe the server at the last refresh.
 	login   Login
 	server  *Server
-	kind    gtid.Kind
+	kind    gtid.Kind // of the Reader's position
 	purged  *gtid.Set
-	logged  *gtid.Set       // what its oldest binlog lists as preceding it
+	logged  *gtid.Set       // what precedes its oldest binlog; unlike purged, without a restored backup
 	oldest  binlogfile.File // its oldest binlog
-	rotated bool            // it began that one while it was running
-	newest  uint64          // the number of its newest one
+	rotated bool            // the server began that binlog by a rotation, and not at a start
+	newest  uint64          // the number of its newest binlog
 	group   string          // its replication group
-	// generated are all GTIDs that it can generate.
+	// generated holds all GTIDs with the server's UUID, including those that the server has not used yet.
 	generated *gtid.Set
-	// reissued are the purged transactions that it has generated since a reset which the files show, or nil.
+	// reissued holds the purged transactions that the server has generated since a reset which the files show, or is nil.
 	reissued *gtid.Set
-	// unarchived are the transactions of a backup that it was restored from, as far as no file is seen to hold any.
+	// unarchived holds the purged transactions that are not in logged, so they came with a data backup. It leaves out
+	// those that an archived file is seen to hold.
 	unarchived *gtid.Set
 
 	noSample bool // the position has no commit time that would reveal a file from before a reset
 }
 
-// archivedFile is a file with what reading it has shown. That is kept until the file changes.
+// archivedFile is one file of the archive, with what reading it has shown. That is kept until the file changes, except
+// that each refresh computes needs, count and foreign anew. If File.Err is set, only the file's name
+// can be relied on, and needs may be nil.
 type archivedFile struct {
 	*binlogfile.File
 
-	needs       *gtid.Set // the purged transactions that precede it
-	count       uint64    // of needs
+	needs       *gtid.Set // the purged transactions that precede the file, which the Reader must have first
+	count       uint64    // the size of needs, or with file offsets the file's number; files are sorted by it
 	seeded      uint32    // if it is the first after a backup, the second before its first transaction
-	foreign     error     // why it does not fit the server, or nil
-	beforeReset bool      // the server wrote it before a reset
+	foreign     error     // why the file does not fit the server's other files, or nil
+	beforeReset bool      // the server wrote it before a reset, so its reused GTIDs must not be read
 	// unverifiedLoss is set if nothing shows that it leads to the server, and no hole would halt the Reader after it.
 	unverifiedLoss *loss.Loss
 
 	trusted bool            // it is known to continue the position's history
 	end     *binlogfile.End // set once it was read to its closing event
-	problem error           // why it was not read to the end, or nil
+	problem error           // why it was not read to the end, or nil; errForeign if a commit time differs
 	// unlogged are the numbers that MariaDB is seen to have left out of the file, or nil. They count as purged.
 	unlogged *gtid.Set
 
 	replicated        *fileScan // see firstReplicated
-	opening, contents *fileScan // up to its first transaction, and to its end; nil until they are needed
+	opening, contents *fileScan // scans up to its first transaction, and to its end; nil until they are needed
 }
 
 var errForeign = errors.New("is from another history")
@@ -66,7 +69,7 @@ func foreignBecause(format string, args ...any) error {
 	return fmt.Errorf("%w: %s", errForeign, fmt.Sprintf(format, args...))
 }
 
-// usable reports whether the file may be one of the server's history.
+// usable reports whether the file may belong to the server's history. A file that is merely cut off is still usable.
 func (f *archivedFile) usable() bool {
 	return f.Err == nil && f.foreign == nil && !errors.Is(f.problem, errForeign)
 }
@@ -78,8 +81,9 @@ func follows(f, earlier *binlogfile.File) bool {
 	return f.ServerID == earlier.ServerID && earlier.Number != 0 && f.Number == earlier.Number+1
 }
 
-// leadsTo reports whether a file that ended so was followed by one that was created at that time. A server gives a
-// ROTATE and the next file the same time. After a shutdown the clock may have been corrected.
+// leadsTo reports whether a file with that end can have been followed by a file that was created at that time. After a
+// rotation, the next file is created within a second. After a shutdown, it can be created at any time from a minute
+// earlier, because the clock may have been corrected.
 func leadsTo(end binlogfile.End, created uint32) bool {
 	if end.Next == "" {
 		return int64(created) >= int64(end.Time)-60
@@ -205,7 +209,8 @@ func (a *archive) find(match func(*archivedFile) bool) *archivedFile {
 	return nil
 }
 
-// next returns an unread file before which the position lacks nothing that was purged, or nil.
+// next returns an unread file whose needs are all in the position, or nil. With onlyOwn, the server must have written
+// it.
 func (a *archive) next(g *gtidState, onlyOwn bool) *archivedFile {
 	if a.kind == gtid.KindFile {
 		return a.nextByNumber(g.seen)
@@ -213,11 +218,15 @@ func (a *archive) next(g *gtidState, onlyOwn bool) *archivedFile {
 	ready := func(f *archivedFile) bool {
 		return f.usable() && (!onlyOwn || a.looksLikeOwnFile(f)) && g.seen.ContainsSet(f.needs)
 	}
+
+	// Continue with the successor of the last file if possible, because the link between the two proves its history.
 	if last := a.last; last != nil && last.end != nil && last.trusted {
 		if f := a.successor(last, func(f *archivedFile) bool { return follows(f.File, last.File) && ready(f) }); f != nil {
 			return f
 		}
 	}
+
+	// Otherwise consider only each server's newest ready file. Its older files have nothing that is still needed.
 	var newest []*archivedFile // of each server, with their copies
 	for _, f := range a.files {
 		superseded := func(n *archivedFile) bool {
@@ -288,7 +297,7 @@ func (a *archive) closed(number uint64) *archivedFile {
 	return a.find(func(f *archivedFile) bool { return f.usable() && f.end != nil && f.Number == number })
 }
 
-// resumeNumber returns the number of the file with the first byte that a position lacks.
+// resumeNumber returns the number of the file with the first unread byte of a position, or 1 if nothing was read.
 func resumeNumber(position *gtid.Set) uint64 {
 	at, ok := resumeOffset(position)
 	if !ok {
@@ -311,6 +320,8 @@ func (a *archive) finish(f *archivedFile, end binlogfile.End) {
 	if f.problem != nil {
 		return
 	}
+
+	// The directory may hold copies of the file, which need not be read again.
 	for _, same := range a.files {
 		if same == f || same.unread() && same.ServerID == f.ServerID && same.Number == f.Number &&
 			same.Created == f.Created && same.Before.Equal(f.Before) && f.Number != 0 {

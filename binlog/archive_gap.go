@@ -15,28 +15,14 @@ import (
 )
 
 // When a server has purged transactions that the Reader has not read (a gap), the Reader can read them from backups of
-// the binlog files in Login.BinlogDir. The type archive represents that directory, and archivedFile one file in it. At
-// each connect, findGapOrArchivedFile returns either the file to read next, or a halt that tells the operator which
-// files are missing or unusable.
+// the binlog files in Login.BinlogDir. At each connect, findGapOrArchivedFile returns either the file to read next, or
+// a halt that tells the operator which files are missing or unusable.
 //
 // The halt covers only the transactions up to the next usable file. For example, if the Reader needs binlog.000005 to
 // binlog.000009 and only the first of them is missing, skipping the halt discards only the rows of binlog.000005.
 //
-// The Reader has two modes, and its position is a gtid.Set in both:
-//   - With GTIDs (a.kind != gtid.KindFile), the set has the transactions that were read. Their GTIDs decide which file
-//     comes next, so the file can come from another server.
-//   - With file offsets (a.kind == gtid.KindFile), the set stands for the bytes that were read. resumeOffset returns
-//     the first unread byte as a gtid.GTID whose Tag is the binlog's base name, and resumeNumber returns the number of
-//     that byte's file. If the very first byte is unread, resumeOffset returns false and resumeNumber returns 1.
-//
-// archive.files is sorted newest first, and these fields describe each file:
-//   - needs has the purged transactions that precede the file. With GTIDs, the Reader must read those first.
-//   - Err is set if the header could not be read. Only the file's name can then be relied on, and needs may be nil.
-//   - foreign is set if the file does not fit the server's history.
-//   - end is set once the file was read to its closing event, and problem if reading stopped before that event.
-//
-// A file is usable unless it has Err or foreign, or its problem is that it turned out to be foreign while it was read.
-// A file with any other problem, such as a file that is cut off, is still usable.
+// With GTIDs, the position decides which file comes next, so that file can come from another server. With file offsets,
+// the next file is the one with the first unread byte.
 
 // maxReportedFiles is the maximum number of unusable files that a halt lists.
 const maxReportedFiles = 4

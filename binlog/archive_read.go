@@ -225,6 +225,9 @@ func (r *Reader) checkCommitTime(ev *wire.Event) error {
 	original := precise || ev.ServerID == f.ServerID || r.archive.kind == gtid.KindFile // not a replica's own time
 	g.originalTime = g.originalTime && original
 	later := g.gtid.UUID == sample.Last.UUID && g.gtid.Tag == sample.Last.Tag && g.gtid.Number > sample.Last.Number
+
+	// The file is foreign if it has the sample with another time, or a later GTID of the same server that committed more
+	// than a second before the sample.
 	switch {
 	case !original, f.trusted && !g.resent, !r.gtids.hasSample():
 	case g.gtid == sample.Last && g.commitMicros == sample.Micros:
@@ -243,6 +246,8 @@ func (r *Reader) checkCommitTime(ev *wire.Event) error {
 func (r *Reader) endArchived(err error) error {
 	d, a := r.dump.archive, &r.archive
 	f, ended := d.file, d.stream.err
+
+	// The end of a file reaches the packet reader as a failed connection, and ended is the file's own reason.
 	switch {
 	case r.ctx.Err() != nil, d.stream.ctx.Err() != nil:
 		return err
@@ -263,10 +268,13 @@ func (r *Reader) endArchived(err error) error {
 	default:
 		return err
 	}
+
 	r.current.drop()
 	if f.problem != nil && !errors.Is(f.problem, binlogfile.ErrCutOff) {
 		r.log.Warn("cannot use a file in source.binlog_dir", "problem", f.Name+" "+f.problem.Error())
 	}
+
+	// After the file that precedes the server's oldest, the position continues at the head of the server's file.
 	if a.kind == gtid.KindFile && f.end != nil && f.Number+1 == a.oldest.Number {
 		if at, err := offsetOf(a.oldest.Name, wire.FileStart); err == nil {
 			r.addWithoutRows(wire.BytesBefore(at))
@@ -275,6 +283,7 @@ func (r *Reader) endArchived(err error) error {
 	if r.gtids.seen.ContainsSet(a.purged) {
 		return errArchiveEnded
 	}
+
 	r.closeArchived() // first, so that its decompressor is used again
 	next, err := a.chooseNextFile(d.stream.ctx, &r.gtids)
 	if next == nil {

@@ -117,8 +117,9 @@ func (a *archive) precedesServer(f *archivedFile) bool {
 	return a.precedesByNumber(f) && f.Created <= a.oldest.Created
 }
 
-// firstInARow walks back from the server's oldest binlog. Where a server's files begin, it goes on with those of
-// another server, such as a former primary, if they reach that far.
+// firstInARow returns the oldest of the files that lead to the server's binlog without a hole, or nil. It walks back
+// from the server's oldest binlog. Where one server's files begin, it continues with those of another server, such as a
+// former primary, if they reach that far.
 func (a *archive) firstInARow(ctx context.Context) (first *archivedFile, err error) {
 	for at := a.serverOldestFile(); ; at = first {
 		earlier := func(f *archivedFile) bool { return f.ServerID == at.ServerID && f.Number < at.Number }
@@ -213,8 +214,8 @@ func (a *archive) noteSeeds(ctx context.Context) error {
 	return nil
 }
 
-// seedOf returns the purged transactions that precede the first ones that a file's server has logged. The caller has
-// called start.
+// seedOf returns the purged transactions that precede the first ones that a file's server has logged. The caller must
+// have called startingGTIDs, which sets f.opening.
 func (a *archive) seedOf(ctx context.Context, f *archivedFile) (*gtid.Set, error) {
 	if !f.Before.IsEmpty() {
 		return a.purgedBelow(f.Before), nil

@@ -16,38 +16,18 @@ import (
 	"outbox-relay/internal/support/quote"
 )
 
-// The archive is the directory of binlog backups (Login.BinlogDir), from which the Reader takes transactions that the
-// server has purged. Matching GTIDs do not prove that a backup has those transactions, because a server assigns GTIDs
-// again after a reset or a restore. A file from before the reset would supply old rows in place of the missing ones.
-//
-// So chooseNextFile verifies each file before the Reader takes its rows. The check depends on who wrote the file:
-//   - An own file (looksLikeOwnFile), which the server wrote, must be linked to the next file. If binlog.000007 ends
-//     with a rotation at 12:00:00, then binlog.000008 must have been created at that time. A file closes the gap if no
-//     purged transaction is unread after it. From that file, the links must continue up to the server's oldest binlog
-//     (a.oldest).
+// Matching GTIDs do not prove that an archived file has the transactions that the server has purged, because a server
+// assigns GTIDs again after a reset or a restore. A file from before the reset would supply old rows in place of the
+// missing ones. So chooseNextFile verifies each file before the Reader takes its rows:
+//   - An own file, which the server wrote, must be linked to the next file. If binlog.000007 ends with a rotation at
+//     12:00:00, then binlog.000008 must have been created at that time. A file closes the gap if no purged transaction
+//     is unread after it. From that file, the links must continue up to the server's oldest binlog.
 //   - Another server's file must agree with the server on the commit time of a transaction that both have, or extend to
 //     the time at which the next file was created.
 //
-// a.kind is the kind of position. KindMySQL and KindMariaDB are checked here, and MariaDB also needs checkLastOwnFile.
-// With KindFile, which has no GTIDs, files are checked while they are read instead.
-//
-// Two functions test a link. follows(later, earlier) tests the numbers: the files have the same server_id and
-// consecutive numbers. leadsTo(end, created) tests the times: the later file was created at most a second after the
-// earlier file's rotation, or at any time from a minute before its shutdown, since the clock may have been corrected.
-//
-// The checks compare a file's own GTIDs (f.contents.gtids, which ensureScanned fills in) with these sets:
-//   - a.purged: the transactions that the server has purged.
-//   - a.logged: the transactions that the header of the server's oldest binlog lists as preceding it. The transactions
-//     of a restored data backup are in a.purged, but not in a.logged.
-//   - a.generated: all GTIDs that the server can generate itself.
-//   - f.needs: the purged transactions that precede the file f. All of them must be read before f.
-//
-// The checks leave an archivedFile in one of three states:
-//   - Rejected: usable returns false, and the file is not read. The reason, an error from foreignBecause, is in foreign
-//     if the file does not fit the server's other files, and in problem if a commit time differs. A file that cannot be
-//     read (Err) is not usable either.
-//   - Unverified: the file was neither confirmed nor refuted. It is read, with the possible loss in unverifiedLoss.
-//   - Accepted: the file is usable, and unverifiedLoss is nil.
+// A file that fails is rejected, and is not read. A file that is neither confirmed nor refuted is unverified, and is
+// read with a possible loss. MariaDB also needs checkLastOwnFile. With file offsets there are no GTIDs, so the files
+// are checked while they are read instead.
 
 // fileScan is the result of reading a file's GTID events, without its rows.
 type fileScan struct {

@@ -8,32 +8,12 @@ import (
 	"outbox-relay/internal/mysql/binlogfile"
 )
 
-// The archive is the directory of binlog backups (Login.BinlogDir), from which the Reader takes transactions that the
-// server has purged. This file handles two events in the server's past that make the GTIDs in those files misleading.
-// archive.refresh calls one function for each, after it has listed the files.
-//
+// This file handles two events in the server's past that make the GTIDs in archived files misleading. archive.refresh
+// calls one function for each, after it has listed the files.
 //   - After a reset, the server numbers its files and GTIDs from 1 again, so an older file can have other transactions
-//     under the GTIDs that the Reader needs. markFilesBeforeReset finds such files.
+//     under the GTIDs that the Reader needs. markFilesBeforeReset finds such files, for MySQL GTIDs only.
 //   - After a restore from a data backup, the server's files do not list the backup's transactions as preceding them,
-//     so the Reader could read the files too early. accountForRestoredBackup corrects the order.
-//
-// A Reader tracks its position with MySQL GTIDs, MariaDB GTIDs or file offsets (a.kind is KindMySQL, KindMariaDB or
-// KindFile). Resets are handled here only for MySQL GTIDs, and restores for both kinds of GTIDs.
-//
-// By then, refresh has stored these facts about the server:
-//   - a.oldest is the oldest binlog that the server still has, and a.newest is the number of its newest binlog.
-//   - a.generated holds all GTIDs with the server's UUID, including those that the server has not used yet.
-//   - a.logged holds the transactions that precede a.oldest, so they were in binlogs that the server has purged.
-//   - a.unarchived holds the other purged transactions, which no binlog of the server accounts for.
-//
-// An archived file f has these fields. refresh computes needs, count and foreign anew before each call.
-//   - Number is the number in the file's name, or 0 if there is none, and Base is the rest of the name. Created is the
-//     file's creation time, and Before holds the transactions that its header lists as preceding it.
-//   - needs holds the transactions that the Reader must have before it reads f. It starts as the purged part of Before.
-//     count is the number of those transactions, by which refresh finally sorts the files.
-//   - opening is the result of scanning f up to its first transaction, and contents that of scanning all of f. Both are
-//     nil until the scan is needed. Damage in the file ends a scan without an error.
-//   - foreign rejects the whole file, so that f.usable() is false. beforeReset only forbids the file's reused GTIDs.
+//     so the Reader could read the files too early. accountForRestoredBackup corrects the order, for MySQL and MariaDB.
 
 // errBeforeReset is the reason for rejecting a file whose GTIDs the server has reused.
 var errBeforeReset = foreignBecause("it is from before a reset, after which the server used its GTIDs again")

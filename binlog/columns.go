@@ -26,7 +26,7 @@ type columnTracker struct {
 	shadows []TableName                    // unwatched tables that are tracked, least recently changed first
 	absent  tableSet                       // tables that were dropped or renamed while the Reader ran
 	warned  bool                           // that the binlog has no column names
-	former  map[TableName]TableName        // during a lookup, the names that its tables had at its start, if others
+	former  map[TableName]TableName        // during a lookup of a renamed table, its earlier name by its current one
 	ddlScan *ddlScan                       // nil except in a scanner that collects DDL
 
 	lookupDue bool        // lookUpDue should run before the next transaction
@@ -49,6 +49,7 @@ func (c *columnTracker) open(r *Reader) error {
 		}
 		c.assumed[g] = append(c.assumed[g], a)
 	}
+
 	for _, again := range r.opts.CatchUps {
 		if c.watches(again.Table) {
 			r.catchUps = append(r.catchUps, again)
@@ -157,6 +158,9 @@ func (c *columnTracker) incomplete(key TableName) bool {
 	return layout == nil || c.reader.dump.server.RowMetadata == "NO_LOG" && layout.LacksCharsets()
 }
 
+// layoutOf returns the columns that a table had in the open transaction, or a halt if they cannot be proved. Wrong
+// names would publish wrong records, so it never guesses. It tries the operator's assumption, then the tracked layout,
+// and then a lookup on the server. Each must fit the types in the table map t.
 func (c *columnTracker) layoutOf(t *event.Table) (ddl.Layout, error) {
 	c.Need()
 	key := c.key(TableName{Schema: t.Schema, Name: t.Name})
@@ -166,6 +170,7 @@ func (c *columnTracker) layoutOf(t *event.Table) (ddl.Layout, error) {
 			return c.assume(key, t, a)
 		}
 	}
+
 	layout, mismatch := known.Verify(t)
 	if mismatch == nil {
 		if !known.IsExact() || known.Hashes() != layout.Hashes() {
@@ -184,12 +189,14 @@ func (c *columnTracker) layoutOf(t *event.Table) (ddl.Layout, error) {
 	if c.reader.opts.RenamedTo != nil && (errors.Is(found.err, errNoTable) || errors.Is(found.err, errTableDenied)) {
 		found = cmp.Or(c.lookUpRenamed(key, from), found)
 	}
+
 	if found.err == nil && len(found.layout) == len(known) { // the table may have gained a long unique key
 		if layout, err := known.WithHashes(found.layout.Hashes()).Verify(t); err == nil {
 			c.Refine(key, layout, fromLookup)
 			return layout, nil
 		}
 	}
+
 	layout, err = found.layout.Verify(t)
 	switch {
 	case known.IsExact():
@@ -207,13 +214,15 @@ func (c *columnTracker) layoutOf(t *event.Table) (ddl.Layout, error) {
 	case len(found.alters) > 0:
 		err = fmt.Errorf("ALTER TABLE in transaction %s changed them later, and %w", found.alters[0].gtid, err)
 	}
+
+	// The halt suggests columns for --assume-columns, from the best layout that there is.
 	if found.layout != nil && (found.err == nil || known == nil) {
 		known = found.layout
 	}
 	return nil, c.halt(t, err, c.assumeHint(t, known))
 }
 
-// lookUpRenamed looks a table up under the name that it has got since a position. It returns nil if that fails.
+// lookUpRenamed looks a table up under the name that it has been given since a position. It returns nil if that fails.
 func (c *columnTracker) lookUpRenamed(key TableName, from *gtid.Set) *lookupResult {
 	now := c.key(c.reader.opts.RenamedTo(key))
 	if now == key {

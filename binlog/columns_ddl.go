@@ -44,6 +44,7 @@ func (c *columnTracker) applyStatement(ev *wire.Event, q event.Query) {
 		c.ddlScan.note(c.reader.current.gtid, effects)
 		return
 	}
+
 	var changed []TableName
 	var happened []ddl.Effect
 	for _, e := range effects {
@@ -59,6 +60,8 @@ func (c *columnTracker) applyStatement(ev *wire.Event, q event.Query) {
 			changed = append(changed, key)
 		}
 	}
+
+	// Lookups wait until all effects are applied, because one RENAME TABLE can move a table through several names.
 	for _, key := range changed {
 		c.reader.updates++ // it may have rewritten the rows
 		c.Recall(key)
@@ -89,8 +92,8 @@ func (r *Reader) reportSchemaChange(effects []ddl.Effect) {
 	})
 }
 
-// happened decides an effect's condition, and updates the tables that are known not to exist. exists means that the
-// effect's table is known to exist.
+// happened reports whether a conditional effect, such as that of CREATE TABLE IF NOT EXISTS, took place. It also
+// updates absent, the tables that are known not to exist. exists means that the effect's table is known to exist.
 func (c *columnTracker) happened(e ddl.Effect, exists bool, absent *tableSet) bool {
 	key := c.key(TableName(e.Table))
 	if e.Condition == ddl.UnlessExists && exists || e.Condition == ddl.IfAbsent && !(*absent)[key] {
@@ -181,6 +184,7 @@ func (c *columnTracker) adoptShadows() {
 	}
 }
 
+// trimShadows forgets the least recently changed shadows, so that unwatched tables cannot fill the checkpoint.
 func (c *columnTracker) trimShadows() {
 	for limit := c.Size() - len(c.shadows) + spareShadows; len(c.shadows) > max(limit, spareShadows); {
 		c.Forget(c.shadows[0])

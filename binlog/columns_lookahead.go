@@ -12,7 +12,11 @@ import (
 	"outbox-relay/internal/mysql/ddl"
 )
 
-// ddlScan collects the DDL between a reader's position and a lookup.
+// ddlScan collects the DDL between a Reader's position and a lookup. The server shows only today's columns, so that DDL
+// must be undone to get the columns of an older row.
+//
+// For example, an online schema change creates _outbox_new LIKE outbox, adds a column to it, and renames it to outbox.
+// The copy is an heir of outbox, so undoing its ALTER on today's outbox gives the columns at the Reader's position.
 type ddlScan struct {
 	owner         *columnTracker
 	results       lookupResults
@@ -24,6 +28,7 @@ type ddlScan struct {
 	lost  map[TableName]error // why a table of results stopped being its own heir
 }
 
+// heir is a table that has the columns of origin, changed by alters.
 type heir struct {
 	origin TableName
 	alters []laterAlter
@@ -49,6 +54,9 @@ func (a *ddlScan) scan(login Login, from *gtid.Set) error {
 	if len(a.heirs) == 0 || from.ContainsSet(a.after) {
 		return nil
 	}
+
+	// The scanner needs the Reader's policies and coordinates to pass what the Reader would pass, but must not flush the
+	// caller's batch, wait, or register metrics.
 	r := a.owner.reader
 	ctx, cancel := context.WithCancel(r.ctx)
 	defer cancel()
@@ -62,6 +70,7 @@ func (a *ddlScan) scan(login Login, from *gtid.Set) error {
 	o.SkipUnknownXA = true
 	o.Primary = false
 	o.BeforeWait, o.Linger, o.Allowed, o.Registerer, o.Logger = nil, 0, nil, nil, slog.New(slog.DiscardHandler)
+
 	s, err := newScanner(o, scanTargets{ddl: a})
 	if err != nil {
 		return err

@@ -87,6 +87,8 @@ func (c *columnTracker) lookUp(tables []TableName, from *gtid.Set) (lookupResult
 	if tables, err = c.withMatching(conn, tables); err != nil {
 		return nil, failed(err)
 	}
+
+	// A table whose DDL ran during the lookup is looked up again.
 	results := lookupResults{}
 	defer c.remember(results)
 	for round := 0; len(tables) > 0; round++ {
@@ -140,6 +142,7 @@ func (c *columnTracker) remember(results lookupResults) {
 
 // lookUpOnce reads today's layouts, then undoes the DDL that the binlog holds after position from.
 func (c *columnTracker) lookUpOnce(conn *Conn, tables []TableName, from *gtid.Set) (lookupResults, error) {
+	// The layouts are read between two reads of gtid_executed, so that the scan can tell which DDL they already include.
 	a := &ddlScan{owner: c, results: lookupResults{}}
 	var err error
 	if a.before, err = conn.Executed(c.reader.ctx, lookupTimeout); err != nil {
@@ -153,6 +156,7 @@ func (c *columnTracker) lookUpOnce(conn *Conn, tables []TableName, from *gtid.Se
 	if a.after, err = conn.Executed(c.reader.ctx, lookupTimeout); err != nil {
 		return nil, err
 	}
+
 	err = a.scan(c.reader.dump.conn.login(), from)
 	if hole, ok := errors.AsType[*SourceError](err); ok && hole.Reason == ReasonPurged && c.reader.dump.archive != nil {
 		for _, result := range a.results { // the hole lies ahead, so a skip of it would not prove these columns
@@ -167,6 +171,7 @@ func (c *columnTracker) lookUpOnce(conn *Conn, tables []TableName, from *gtid.Se
 	return a.results, nil
 }
 
+// undoAlters turns today's layout into that at the requested position.
 func (l *lookupResult) undoAlters() {
 	for _, alter := range slices.Backward(l.alters) {
 		before := alter.changes.Undo(l.layout)
@@ -190,6 +195,7 @@ func (c *columnTracker) describe(conn *Conn, tables []TableName, results lookupR
 	if err := c.openTables(conn, tables, results); err != nil {
 		return err
 	}
+
 	spelled := slices.Clone(tables)
 	if c.reader.watched.fold {
 		for i, t := range tables {
@@ -229,6 +235,7 @@ func (c *columnTracker) openTables(conn *Conn, tables []TableName, results looku
 	case !mysqlconn.Refused(err), mysqlconn.LockConflict(err):
 		return err
 	case len(tables) > 1:
+		// One refused table fails the whole statement, so each is opened on its own.
 		for one := range slices.Chunk(tables, 1) {
 			if err := c.openTables(conn, one, results); err != nil {
 				return err

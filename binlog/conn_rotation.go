@@ -12,7 +12,8 @@ import (
 )
 
 // Tour is the address rotation of a reader. It goes through the servers of an address list in order, round after round.
-// A host name is resolved once per round, and each of its IP addresses counts as a server. Not for concurrent use.
+// A host name is resolved once per round, and each of its IP addresses counts as a server. A Tour is not safe for
+// concurrent use.
 type Tour struct {
 	servers   mysqlconn.Rotation
 	refusal   *SourceError // this round's first permanent error of a writable server
@@ -83,7 +84,9 @@ func (t *Tour) Failed(err error, permanent bool) error {
 	return nil
 }
 
-// unconfirmed ends a round that had a transient error. A primary that is gone for good would keep every round open.
+// unconfirmed ends a round that had a transient error. Such a round normally causes no halt, because the server that is
+// down may be the right one. But a former primary may be gone for good, and would then hide the writable server's
+// permanent error forever. So that error is returned after refusalPatience.
 func (t *Tour) unconfirmed() error {
 	transient := t.servers.Transient()
 	switch {
@@ -94,6 +97,7 @@ func (t *Tour) unconfirmed() error {
 	case time.Since(t.refusedAt) >= refusalPatience:
 		e := *t.refusal
 		e.Retry, e.Unconfirmed = true, true
+
 		otherwise := e.Advice()
 		if e.Reason == ReasonPurged {
 			otherwise = slices.Concat(

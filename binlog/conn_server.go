@@ -27,13 +27,13 @@ type Server struct {
 	RowImage       string // @@global.binlog_row_image
 	RowMetadata    string // @@global.binlog_row_metadata
 	GTIDMode       string
-	ExpireSeconds  int64 // @@global.binlog_expire_logs_seconds; 0 = never
-	ReadOnly       bool  // clients cannot write: read_only, which super_read_only implies, or innodb_read_only
-	FoldCase       bool  // table names are case-insensitive: lower_case_table_names is not 0
-	Executed       *gtid.Set
-	Purged         *gtid.Set
+	ExpireSeconds  int64     // @@global.binlog_expire_logs_seconds; 0 = never
+	ReadOnly       bool      // clients cannot write: read_only, which super_read_only implies, or innodb_read_only
+	FoldCase       bool      // table names are case-insensitive: lower_case_table_names is not 0
+	Executed       *gtid.Set // all of the server's transactions
+	Purged         *gtid.Set // the transactions that are in none of its binlogs
 
-	clock       int64        // its time in microseconds; 0 before Conn.ReadClock
+	clock       int64        // the server's time in Unix microseconds; 0 before Conn.ReadClock
 	clockFile   string       // the binlog that it was writing then, if known
 	id          uint32       // server_id; read only for MariaDB and file positions
 	binlog      *binlogState // read only for file positions
@@ -82,11 +82,12 @@ func (c *Conn) Server(address string) (*Server, error) {
 		}
 		return nil, unsupportedServer(address, v+", which is too old")
 	}
+
 	s, err := c.readSettings(address)
 	if err != nil {
 		return nil, err
 	}
-	ctx := context.Background() // the connection has its own
+	ctx := context.Background() // the connection already ends with the ctx of Dial
 	switch {
 	case !s.LogBin:
 	case c.mariaDB():
@@ -96,12 +97,16 @@ func (c *Conn) Server(address string) (*Server, error) {
 			s.useOffsets()
 		}
 	}
+
+	// A *SourceError, such as a missing privilege, is kept in s.denied. Callers that only read tables can do without a
+	// position.
 	if err != nil && !errors.As(err, &s.denied) {
 		return nil, fmt.Errorf("reading the position of %s: %w", address, err)
 	}
 	return s, nil
 }
 
+// readSettings reads the server's variables. Where MariaDB or MySQL 5.7 does not have one, it selects a substitute.
 func (c *Conn) readSettings(address string) (*Server, error) {
 	mode, sets := "@@global.gtid_mode", "@@global.gtid_executed, @@global.gtid_purged"
 	logging := "@@global.binlog_row_metadata, @@global.binlog_expire_logs_seconds"
@@ -110,6 +115,7 @@ func (c *Conn) readSettings(address string) (*Server, error) {
 	} else if c.mysql57() {
 		logging = "'NO_LOG', @@global.expire_logs_days * 86400"
 	}
+
 	if err := c.base().Socket().SetDeadline(time.Now().Add(queryTimeout)); err != nil {
 		return nil, err
 	}
@@ -119,6 +125,7 @@ func (c *Conn) readSettings(address string) (*Server, error) {
 	if err != nil {
 		return nil, fmt.Errorf("reading the state of %s: %w", address, err)
 	}
+
 	s := &Server{Address: address}
 	s.Version, s.VersionComment = mysqlconn.Text(r, 0), mysqlconn.Text(r, 1)
 	if s.UUID, err = gtid.ParseUUID(mysqlconn.Text(r, 2)); err != nil {
@@ -135,6 +142,7 @@ func (c *Conn) readSettings(address string) (*Server, error) {
 	}
 	s.ReadOnly = mysqlconn.Text(r, 10) != "0"
 	s.purgedGTIDs = s.Purged
+
 	r, err = c.base().Execute("SELECT " + logging)
 	if err != nil {
 		return nil, fmt.Errorf("reading the binlog settings of %s: %w", address, err)
@@ -216,6 +224,7 @@ func (c *Conn) Kept(ctx context.Context, l Login, file string, pos uint64) (Kept
 	if err != nil {
 		return k, fmt.Errorf("the server at %s: %w", l.At(), err)
 	}
+
 	at := slices.IndexFunc(logs, func(f binlogFile) bool { return f.name == file })
 	if at < 0 {
 		return k, fmt.Errorf("the server at %s has no binlog %s", l.At(), file)
@@ -225,6 +234,8 @@ func (c *Conn) Kept(ctx context.Context, l Login, file string, pos uint64) (Kept
 	}
 	k.Before += int64(pos)
 	k.Oldest = at == 0 && len(logs) > 1
+
+	// The oldest file's number is only a sign of a purge. With MySQL GTIDs, gtid_purged decides.
 	k.Purged = binlogNumber(logs[0].name) > 1
 	if !c.mariaDB() && !l.FilePositions {
 		purged, err := c.Query(ctx, queryTimeout, "SELECT @@global.gtid_purged <> ''")
@@ -233,6 +244,7 @@ func (c *Conn) Kept(ctx context.Context, l Login, file string, pos uint64) (Kept
 		}
 		k.Purged = purged == "1"
 	}
+
 	retention, err := servercheck.ReadRetention(servercheck.On(c.base()))
 	if err != nil {
 		return k, fmt.Errorf("the server at %s: %w", l.At(), err)

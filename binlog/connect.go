@@ -37,10 +37,12 @@ func serverID(name string) uint32 {
 
 // connect makes a replication connection, trying the servers in turn until one works.
 func (r *Reader) connect(ctx context.Context) error {
+	// After a dump that made progress, the addresses are tried from the first again.
 	if r.retry.failures == 0 {
 		r.retry.rotation.Restart()
 	}
 	clear(r.retry.fallbacks)
+
 	for {
 		if r.isScanner && r.retry.failures >= scanAttempts {
 			return r.Status().LastError
@@ -48,6 +50,7 @@ func (r *Reader) connect(ctx context.Context) error {
 		if err := r.waitToConnect(ctx); err != nil {
 			return err
 		}
+
 		l := r.retry.rotation.Next(ctx)
 		delete(r.retry.fallbacks, l.At())
 		err := r.connectTo(ctx, l)
@@ -60,16 +63,21 @@ func (r *Reader) connect(ctx context.Context) error {
 			return ctx.Err()
 		}
 		if errors.Is(err, errNotAllowed) {
+			// No server has failed, so start again without a backoff. waitToConnect waits until a dump is allowed.
 			r.retry.failures = 0
 			r.retry.rotation.Restart()
 			continue
 		}
+
 		err = classify(err, l.At(), l.User)
 		r.describeUnread(err)
 		r.setStatus(func(s *Status) { s.failed(err) })
 		if errors.Is(err, ErrFenced) {
 			return err
 		}
+
+		// A wrong password is permanent only before the first connect. Later it is more likely that a secret is being
+		// rotated.
 		permanent := isPermanent(err) || !r.retry.everConnected && isLastingConnectError(err)
 		if err := r.retry.rotation.Failed(err, permanent); err != nil {
 			if e, ok := errors.AsType[*SourceError](err); !ok || !e.Unconfirmed {
@@ -86,6 +94,7 @@ func (r *Reader) connect(ctx context.Context) error {
 // errNotAllowed ends a connection attempt while Options.Allowed returns false.
 var errNotAllowed = errors.New("a dump is not allowed now")
 
+// connectTo makes one attempt: it checks the server of l, requests the dump, and fills in r.dump.
 func (r *Reader) connectTo(ctx context.Context, l Login) error {
 	c, err := Dial(ctx, l)
 	if err != nil {
@@ -99,13 +108,16 @@ func (r *Reader) connectTo(ctx context.Context, l Login) error {
 		defer c.logOut()
 		return c.explainRemovedFiles(ctx, err)
 	}
+
 	r.dump.conn = c
 	r.retry.everConnected = true
 	r.dump.streaming = false
 	r.dump.lastHeartbeat = Place{}
+
 	// A dump that may yet be refused or fail verification must not report CaughtUp before the server has responded.
 	_, refusedBefore := r.retry.refusals[s.Address]
 	r.dump.announcedCaughtUp = refusedBefore || r.gtids.sample.Micros != 0
+
 	if d := r.dump.archive; d != nil {
 		r.dump.packets = wire.NewFilePackets(&d.stream, make([]byte, r.buf.size), r.beforeRead)
 		if m != nil {
@@ -119,8 +131,11 @@ func (r *Reader) connectTo(ctx context.Context, l Login) error {
 		r.startMonitor(ctx, m)
 	}
 	r.dump.bytesAtLastWait, r.dump.nextFile = 0, 0
+
+	// The limit doubles with each attempt, so that a server which needs long to search its files gets there in the end.
 	r.dump.packets.Timeout = min(firstReadTimeout<<min(r.retry.failures-1, 10), maxReadTimeout)
 	r.metrics.connects.Inc()
+
 	// A relay counts as ready once it is connected. If it then stopped without the columns, later DDL could hide them.
 	r.columns.connected()
 	if r.columns.lookupDue {
@@ -132,6 +147,7 @@ func (r *Reader) connectTo(ctx context.Context, l Login) error {
 		r.disconnect(nil)
 		return ctx.Err()
 	}
+
 	r.metrics.connected.Set(1)
 	r.setStatus(func(s *Status) {
 		s.Connected, s.Searching = true, true
@@ -155,6 +171,7 @@ func (r *Reader) acceptServer(ctx context.Context, c *Conn) (*Server, *monitor, 
 		}
 		return s, nil, c.HasExecuted(ctx, s, r.gtids.seen)
 	}
+
 	s, report, err := r.health.inspect(c)
 	if err != nil {
 		r.noteUnlogged(err)
@@ -176,6 +193,7 @@ func (r *Reader) acceptServer(ctx context.Context, c *Conn) (*Server, *monitor, 
 	if err != nil {
 		return nil, nil, fmt.Errorf("identifying the server at %s: %w", s.Address, err)
 	}
+
 	checked := *s // comparePosition may refresh s.Executed, but the filter gate needs a set older than the report
 	change, err := r.comparePosition(ctx, c, s, report)
 	if err != nil {
@@ -187,6 +205,8 @@ func (r *Reader) acceptServer(ctx context.Context, c *Conn) (*Server, *monitor, 
 	if err := r.retry.passOver(s, report); err != nil {
 		return nil, nil, err
 	}
+
+	// The server is accepted. The position has not changed up to here, because another server might have needed no change.
 	r.passUnlogged(s)
 	r.applyPositionChange(s, change)
 	r.recordPositionTime(ctx, c, s)
@@ -194,7 +214,10 @@ func (r *Reader) acceptServer(ctx context.Context, c *Conn) (*Server, *monitor, 
 		r.servers.tieTo(s)
 		r.servers.setDeletedDomains(f.deleted)
 	}
-	if report.Replica() && !s.numbersAlone() || s.mariaDB.SharesGTIDs { // s.UUID then has only the node's local writes
+
+	// Clients do not normally write to a replica, so its own GTIDs count as errant until one of them has outbox rows. On a
+	// Galera node that shares its GTIDs, s.UUID likewise has only the node's local writes.
+	if report.Replica() && !s.numbersAlone() || s.mariaDB.SharesGTIDs {
 		mayHaveRows := r.gtids.seen
 		if r.gtids.location == (Place{}) { // nothing has been read yet
 			mayHaveRows = new(gtid.Set)
@@ -212,10 +235,13 @@ func (r *Reader) startMonitor(ctx context.Context, m *monitor) {
 	r.dump.monitor = m
 	r.dump.review = dumpReview{previous: m.server}
 	r.dump.gate = newFilterGate(m, r.opts.BeforeWait)
+
+	// The Reader has come back to the server that it has just left, so the better one was unusable after all.
 	if r.retry.leftForBetter == m.server.UUID {
 		m.stayUntil = time.Now().Add(switchInterval)
 	}
 	r.retry.leftForBetter = gtid.UUID{}
+
 	m.position.Store(r.gtids.seen.Clone())
 	m.start(ctx)
 }
@@ -229,14 +255,17 @@ func (r *Reader) startDump(ctx context.Context, c *Conn, s *Server) error {
 	if err != nil {
 		return err
 	}
+
 	if r.dump.server != nil && r.dump.server.UUID != s.UUID {
 		r.log.Info("source is another server now", "server_uuid", s.UUID.String(), "before", r.dump.server.UUID.String())
 	}
 	r.dump.server, r.dump.shown = s, s
 	if c.login().BinlogDir != "" {
+		// What the archive supplies is not lost, so Source shows only the skipped transactions as purged.
 		shown := *s
 		shown.Purged, r.dump.shown = r.gtids.skipped.Clone(), &shown
 	}
+
 	r.watched.fold, r.own.fold = s.FoldCase, s.FoldCase
 	r.gtids.target = s.Executed
 	if r.gtids.seen.ContainsSet(r.gtids.target) {
@@ -245,7 +274,7 @@ func (r *Reader) startDump(ctx context.Context, c *Conn, s *Server) error {
 	return nil
 }
 
-// prepareDump is the last step before the request for the Reader's own dump.
+// prepareDump must be called just before the request for the Reader's own dump.
 func (r *Reader) prepareDump(c *Conn) error {
 	if err := c.prepareDump(r.opts.Heartbeat, r.replica.String()); err != nil {
 		return err
@@ -281,7 +310,7 @@ type dumpState struct {
 	packets           *wire.Packets // nil while not connected
 	archive           *archiveDump  // set if pk reads a file; conn is then idle, and there is no monitor
 	shown             *Server       // server, as Source returns it
-	monitor           *monitor      // nil in a Reader that looks ahead
+	monitor           *monitor      // nil in a scanner
 	gate              *filterGate   // nil if the server does not show its filters
 	review            dumpReview
 	server            *Server

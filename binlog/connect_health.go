@@ -112,7 +112,7 @@ func findingAt(s *Server, f servercheck.Finding) string {
 	return "MySQL at " + s.Address + ": " + f.Detail
 }
 
-// rank orders servers that can be read; the lowest is the best.
+// rank orders the servers that can be read; the lowest is the best. Every healthy server has the rank Warning.
 func rank(report *servercheck.Report) servercheck.Severity {
 	return max(servercheck.Worst(report.Findings).Severity, servercheck.Warning)
 }
@@ -121,7 +121,7 @@ func rank(report *servercheck.Report) servercheck.Severity {
 type health struct {
 	reader *Reader  // for its options, logger, metrics, status and server memory only
 	logged sync.Map // the entries of Options.Tables that have appeared in the binlog
-	labels []string // of the warning gauge; guarded by Reader.mu
+	labels []string // of the warning gauge, kept so that they can return to 0; guarded by Reader.mu
 	// renamed has the entries of Options.Tables whose tables are known to be renamed, before or after the position.
 	renamed sync.Map
 
@@ -148,7 +148,8 @@ func (h *health) inspect(c *Conn) (*Server, *servercheck.Report, error) {
 	return s, report, err
 }
 
-// reject is unusable, but it also remembers a replica that filters rows.
+// reject is unusable, but it also remembers a replica that filters rows. Once the filter is removed, nothing on the
+// server shows that rows are missing from its binlog.
 func (h *health) reject(s *Server, findings []servercheck.Finding, replica bool) error {
 	for _, f := range findings {
 		if replica && f.Rules != nil && f.Severity == servercheck.Unusable {
@@ -248,6 +249,7 @@ func (h *health) publish(s *Server, report *servercheck.Report, more ...serverch
 			stale = quote.Terminal(p.Line())
 		}
 	}
+
 	warnings := problem.Lines(problems)
 	h.reader.setStatus(func(status *Status) {
 		before = status.Warnings
@@ -266,6 +268,7 @@ func (h *health) publish(s *Server, report *servercheck.Report, more ...serverch
 		h.reader.metrics.warnings.WithLabelValues(label).Set(counts[label])
 	}
 	h.reader.metrics.replicaDelay.Set(report.Delay.Seconds())
+
 	for i, text := range warnings {
 		if !slices.Contains(before, text) {
 			h.reader.log.Warn("source check found a problem", "problem", quote.Terminal(problems[i].What),

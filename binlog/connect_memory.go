@@ -14,14 +14,17 @@ import (
 )
 
 // serverMemory holds the facts about servers that must survive a restart and that no server can report later.
-// Only the goroutine that calls Next changes Errant and Timed, so that goroutine may read them without the lock.
 type serverMemory struct {
+	// mu guards serverFacts and offered. Only the goroutine that calls Next changes Errant and Timed, so that goroutine
+	// may read those two without the lock.
 	mu sync.Mutex
 	serverFacts
 
-	offered       *replicatedTime // the next Replicated, once a checkpoint has it
-	offeredMicros int64           // of the last offer; owned by the Reader's goroutine
-	beforeReset   time.Time       // of the last commit that was read before a reset; owned likewise
+	offered *replicatedTime // the next Replicated, once a checkpoint contains its transaction
+
+	// Only the goroutine that calls Next uses these, and they are not stored.
+	offeredMicros int64     // the time of the last offer
+	beforeReset   time.Time // the time of the last commit that was read before a reset
 }
 
 // serverFacts is the stored form of serverMemory.
@@ -83,6 +86,8 @@ func (r *Reader) Servers(p *gtid.Set) (json.RawMessage, error) {
 	if errant := m.errantIn(p); !errant.IsEmpty() {
 		facts.Errant = errant
 	}
+
+	// Each fact is stored only while it matters at p.
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for server, suspect := range m.Filtered {

@@ -44,7 +44,8 @@ const (
 	ReasonGTIDOrder         Reason = "gtid_order"
 )
 
-// SourceError is a condition that halts the relay unless a policy covers it. Hint is a remedy that loses no rows.
+// SourceError is a halt: a condition that stops the relay unless a policy covers it. Hint is a remedy that loses no
+// rows. The Reader treats most other errors as transient, and connects again.
 type SourceError struct {
 	Reason Reason
 	GTID   string // the transaction concerned, where there is one
@@ -70,9 +71,9 @@ type SourceError struct {
 	// Copy is set with ReasonPurged if the position was saved on another server, of which this one may be a copy.
 	Copy bool
 
-	writable  bool          // the server takes writes, so waiting for another one may be in vain
-	unlogged  *unloggedRows // what the server leaves out of its binlog, or nil
-	hintSteps problem.HintSteps
+	writable  bool              // the server takes writes, so waiting for another one may be in vain
+	unlogged  *unloggedRows     // what the server leaves out of its binlog, or nil
+	hintSteps problem.HintSteps // Hint as the steps from which advise wrote it
 }
 
 // advise sets Hint from steps, and returns e.

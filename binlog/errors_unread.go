@@ -45,7 +45,8 @@ func (r *Reader) lastCommit() time.Time {
 	return time.UnixMicro(r.gtids.location.Micros)
 }
 
-// earliestCommit returns lastCommit if the unread transactions are known to follow it, and otherwise zero.
+// earliestCommit returns lastCommit if the unread transactions are known to follow that commit, and otherwise zero.
+// They need not follow it if they come from another server, or lie between transactions that were read.
 func (r *Reader) earliestCommit(unread *gtid.Set) time.Time {
 	for g := range unread.Ranges() {
 		if !sameOrigin(g.UUID, r.gtids.location.Last.UUID) {
@@ -75,7 +76,8 @@ func (c *Conn) latestCommit(ctx context.Context, s *Server, purged *gtid.Set) ti
 	return time.Unix(int64(created)+1, 0)
 }
 
-// describeUnread sets Unread for a *SourceError that can be skipped, unless its cause has done so.
+// describeUnread sets Unread for a *SourceError that can be skipped, unless the code that created the error has done
+// so. A narrow range of commit times lets a later repair check fewer rows.
 func (r *Reader) describeUnread(err error) {
 	e, ok := errors.AsType[*SourceError](err)
 	if !ok || e.Unread != nil || e.Lost != nil {

@@ -10,7 +10,9 @@ import (
 	"outbox-relay/internal/problem"
 )
 
-// flavor is how a kind of server names its transactions and resumes a dump. No method is called per row.
+// flavor is how a kind of server names its transactions and resumes a dump. A position consists of MySQL GTIDs, MariaDB
+// GTIDs or file offsets. All three are held in a gtid.Set, and a flavor has the code that differs between them. No
+// method is called per row.
 type flavor interface {
 	// align makes the sets of s comparable with the Reader's position.
 	align(ctx context.Context, c *Conn, s *Server) error
@@ -20,7 +22,8 @@ type flavor interface {
 	startDump(ctx context.Context, c *Conn, s *Server) error
 	// beginTx opens a transaction at its first event.
 	beginTx(ev *wire.Event) error
-	// extraNumbers returns the numbers that a wide group covers besides its GTID. It is called once, at the group's end.
+	// extraNumbers returns the numbers that the open transaction covers besides its GTID: its other bytes, or the sequence
+	// numbers that MariaDB left out before it. It is called once, at the end of a transaction with hasExtra.
 	extraNumbers() gtid.Range
 	// otherEvent handles a FORMAT_DESCRIPTION, PREVIOUS_GTIDS or INCIDENT.
 	otherEvent(ev *wire.Event) error
@@ -92,7 +95,7 @@ func (r *Reader) openTx(ev *wire.Event, id gtid.GTID) error {
 }
 
 // addWithoutRows adds numbers that carry no rows to the position. Those that the Reader has already are left out of the
-// next step, because they may belong to a prepared XA branch.
+// next result, because they may belong to a prepared XA branch.
 func (r *Reader) addWithoutRows(numbers *gtid.Set) {
 	if r.gtids.seen.ContainsSet(numbers) {
 		return

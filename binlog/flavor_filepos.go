@@ -41,7 +41,8 @@ func (f *fileFlavor) align(ctx context.Context, c *Conn, s *Server) error {
 	return nil
 }
 
-// noteMode relies on each change of gtid_mode starting a new file, and on the mode being read before the file.
+// noteMode updates gtidFile. It relies on each change of gtid_mode starting a new file, and on the mode being read
+// before the file.
 func (f *fileFlavor) noteMode(s *Server) {
 	if s.GTIDMode != gtidModeOn {
 		f.gtidFile = 0
@@ -79,6 +80,7 @@ func (f *fileFlavor) startDump(ctx context.Context, c *Conn, s *Server) error {
 	if err != nil {
 		return err
 	}
+
 	// The head of the file lists the earlier GTIDs, which a new position may lack. Under gtid_mode=ON an older file
 	// must not be read from its head: the server refuses its transactions without GTID.
 	file, offset := at.Offset()
@@ -86,7 +88,7 @@ func (f *fileFlavor) startDump(ctx context.Context, c *Conn, s *Server) error {
 	if f.gtidFile != 0 {
 		fromHead = binlogNumber(file) >= f.gtidFile
 	}
-	if fromHead || offset > math.MaxUint32 {
+	if fromHead || offset > math.MaxUint32 { // a request has only 32 bits for the offset
 		at, offset = at.WithOffset(wire.FileStart), wire.FileStart
 	}
 	f.next, f.lastFile = at, binlogNumber(s.binlog.files[len(s.binlog.files)-1].name)
@@ -118,6 +120,8 @@ func (f *fileFlavor) beginTx(ev *wire.Event) error {
 	if !r.current.open {
 		f.passTo(r.dump.pos - uint64(ev.Size))
 	}
+
+	// A transaction without a GTID is named by its first byte.
 	start := f.next
 	if head.Anonymous {
 		head.GTID = start
@@ -137,7 +141,7 @@ func (f *fileFlavor) beginTx(ev *wire.Event) error {
 func (f *fileFlavor) extraNumbers() gtid.Range {
 	bytes := f.take(f.reader.dump.pos)
 	if f.reader.gtids.lastGTIDEvent.Anonymous {
-		bytes.First++
+		bytes.First++ // the first byte is the transaction's GTID
 	}
 	return bytes
 }
@@ -165,6 +169,8 @@ func (f *fileFlavor) otherEvent(ev *wire.Event) (err error) {
 	return err
 }
 
+// beginFile verifies that the dump's new file follows the last one, and records the file's creation time in the
+// position.
 func (f *fileFlavor) beginFile(created uint32) error {
 	r := f.reader
 	at, err := offsetOf(r.dump.file, r.dump.pos)
@@ -184,6 +190,7 @@ func (f *fileFlavor) beginFile(created uint32) error {
 				"the first one was removed, unless it crashed while rotating", r.dump.server.Address, r.dump.file),
 		})
 	}
+
 	f.file, r.dump.rotated = at, false
 	origin := gtid.Origin{Server: r.dump.server.UUID, File: uint32(binlogNumber(r.dump.file)), Created: created}
 	if origin.File > r.gtids.seen.Origin().File {

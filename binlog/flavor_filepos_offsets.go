@@ -34,7 +34,8 @@ func offsetOf(file string, offset uint64) (gtid.GTID, error) {
 	return at, nil
 }
 
-// resumeOffset returns the first byte that a position lacks. It is false if the position lacks the very first.
+// resumeOffset returns the first byte that is missing from a position, as a GTID whose Tag is the binlog's base name.
+// It returns false if the very first byte is missing.
 func resumeOffset(position *gtid.Set) (gtid.GTID, bool) {
 	for g := range partOf(position, gtid.KindFile).Ranges() {
 		if g.First == 1 {
@@ -148,6 +149,8 @@ func (c *Conn) hasOffsets(ctx context.Context, s *Server, position *gtid.Set) er
 		return halt.advise(problem.Hint("point source.address at the original server and restart"),
 			stepsNewPosition.After("if the original server is gone, "))
 	}
+
+	// It is the same server, but a reset would have given the same offsets to other transactions.
 	if err := c.readBinlogState(ctx, s); err != nil {
 		return err
 	}
@@ -159,6 +162,7 @@ func (c *Conn) hasOffsets(ctx context.Context, s *Server, position *gtid.Set) er
 			return err
 		}
 	}
+
 	at, ok := resumeOffset(position)
 	file, offset := at.Offset()
 	if !ok || at.Number <= s.binlog.first.Number || offset > math.MaxUint32 {
@@ -180,6 +184,8 @@ func (c *Conn) sameFile(ctx context.Context, s *Server, position *gtid.Set, file
 	if created != position.Origin().Created {
 		return resetError(s, position, "its "+file.name+" was begun at another time")
 	}
+
+	// It is the same file, but a crash may have cut off bytes that were read.
 	end, err := offsetOf(file.name, uint64(file.size))
 	if err != nil {
 		return err

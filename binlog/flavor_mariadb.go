@@ -30,7 +30,7 @@ type mariaDBFlavor struct {
 	deleted *gtid.Set // the entries of deleted domains in the server's older GTID lists
 
 	logged []gtid.GTID // for each domain and server, the last transaction before the dump's offset
-	jumped gtid.Range  // the numbers that the open group's server left out before it
+	jumped gtid.Range  // the numbers that the open transaction's server left out before it
 	// atStartup is what logged held at the last start of the server that the dump has passed; nil before one.
 	atStartup []gtid.GTID
 }
@@ -65,6 +65,8 @@ func (f *mariaDBFlavor) replaced(
 func (f *mariaDBFlavor) startDump(ctx context.Context, c *Conn, s *Server) error {
 	r := f.reader
 	delete(f.mismatches, s.UUID)
+
+	// The dump starts after a torn file, or at the Reader's last coordinates, or else at the head of a file.
 	offset := uint64(wire.FileStart)
 	file, before, err := f.afterTornFile(ctx, c, s)
 	if err == nil && before == nil {
@@ -78,6 +80,7 @@ func (f *mariaDBFlavor) startDump(ctx context.Context, c *Conn, s *Server) error
 	if err != nil {
 		return err
 	}
+
 	f.atStartup, f.torn = nil, Place{}
 	f.startAfter(before)
 	if err := r.prepareDump(c); err != nil {
@@ -126,12 +129,15 @@ func (f *mariaDBFlavor) beforePlace(ctx context.Context, c *Conn, s *Server) (*g
 	if before == nil || !seen.ContainsSet(before) {
 		return nil, err
 	}
+
+	// An unread transaction may lie before the coordinates, such as the PREPARE of a pending XA branch.
 	newest := newestByDomain(before)
 	for g := range gtid.Minus(s.Executed, seen).Ranges() {
 		if g.First <= newest[domainOf(g.UUID)].Number {
 			return nil, nil
 		}
 	}
+
 	if between, _, err := c.inspectOffset(ctx, s, place.File, place.Position); !between || err != nil {
 		return nil, err
 	}
@@ -204,6 +210,7 @@ func (f *mariaDBFlavor) beginTx(ev *wire.Event) error {
 	g.begun = !head.Standalone
 	g.ddl = head.DDL
 	g.originalTime = ev.ServerID == r.dump.server.id
+
 	i := f.indexOf(g.gtid.UUID)
 	if last := f.logged[i].Number; g.gtid.Number != last+1 {
 		if err := f.checkJump(last); err != nil {
@@ -215,7 +222,9 @@ func (f *mariaDBFlavor) beginTx(ev *wire.Event) error {
 	return nil
 }
 
-// checkJump examines an open group that does not follow the last one of its server by number. last is 0 for none.
+// checkJump examines an open transaction whose number does not follow last, the previous number of its server (0 for
+// none). A jump forward is normal, because the servers of a domain share one sequence. The position then gains the
+// numbers between.
 func (f *mariaDBFlavor) checkJump(last int64) error {
 	r, id := f.reader, f.reader.current.gtid
 	var below, newest int64 // the highest numbers of this server in the position: before id, and of all
@@ -228,6 +237,7 @@ func (f *mariaDBFlavor) checkJump(last int64) error {
 			below = min(g.Last, id.Number-1)
 		}
 	}
+
 	if id.Number <= last && newest <= last {
 		halt := &SourceError{
 			Reason: ReasonGTIDOrder,
@@ -240,6 +250,7 @@ func (f *mariaDBFlavor) checkJump(last int64) error {
 				"FLUSH BINARY LOGS;")},
 			stepsNewPosition.After("then "))
 	}
+
 	f.jumped = gtid.Range{UUID: id.UUID, First: below + 1, Last: id.Number - 1}
 	r.current.hasExtra = f.jumped.First <= f.jumped.Last
 	if r.current.resent {
@@ -288,12 +299,13 @@ func (f *mariaDBFlavor) otherEvent(ev *wire.Event) error {
 		r.log.Warn("skipping an incident event at the position that the operator set", "at", r.coordinates())
 		return nil
 	}
+
 	r.dump.pos -= uint64(ev.Size)
 	if f.incident == r.coordinates() {
 		return r.incidentHalt(ev.Body, "", f.incident)
 	}
 	f.incident = r.coordinates()
-	for g := range r.committed().Ranges() { // a step without ranges would not be stored
+	for g := range r.committed().Ranges() { // a result without ranges would not be stored
 		r.pending.add(g)
 	}
 	r.rowless.nextMayHaveRows = true

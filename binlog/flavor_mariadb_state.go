@@ -15,7 +15,8 @@ import (
 	"outbox-relay/internal/mysql/servercheck"
 )
 
-// readMariaDBState completes s.
+// readMariaDBState fills in the parts of s that MariaDB has no variables for. In particular, it has no gtid_purged, so
+// the list at the head of its oldest binlog takes that place.
 func (c *Conn) readMariaDBState(ctx context.Context, s *Server) (err error) {
 	_, s.id = s.UUID.Domain()
 	if s.mariaDB, err = servercheck.InspectMariaDB(servercheck.On(c.base())); err != nil {
@@ -31,6 +32,7 @@ func (c *Conn) readMariaDBState(ctx context.Context, s *Server) (err error) {
 			Hint:   "point source.address at a server that writes plain binlog files, or set source.mode to poll",
 		}
 	}
+
 	files, err := c.listedBinlogs(ctx)
 	if err != nil {
 		return err
@@ -107,8 +109,9 @@ func newestByDomain(set *gtid.Set) map[uint32]gtid.GTID {
 	return newest
 }
 
-// withPredecessors returns what a MariaDB server has executed, plus the former primaries of a position that it has
-// never heard of although it has later transactions of the position. A backup carries only each domain's last GTID.
+// withPredecessors returns s.Executed, plus the transactions of former primaries that a MariaDB server must have
+// although it does not list them. A backup carries only each domain's last GTID. For example, a server that was
+// restored at 0-2-150 knows nothing of server 1, but a position's 0-1-100 precedes a transaction that both have.
 func (s *Server) withPredecessors(position *gtid.Set) *gtid.Set {
 	executed := s.Executed
 	if position.Kind() != gtid.KindMariaDB || s.numbersAlone() { // there they are another node's local transactions

@@ -39,6 +39,7 @@ func (f mysqlFlavor) review(s *Server) error {
 
 func (f mysqlFlavor) startDump(ctx context.Context, c *Conn, s *Server) (err error) {
 	r := f.reader
+	// A dump by GTID can leave out transactions without an error, so look for those first.
 	if r.gtids.unreadFile, err = r.firstUnreadFile(ctx, c, s); err != nil {
 		return err
 	}
@@ -48,6 +49,9 @@ func (f mysqlFlavor) startDump(ctx context.Context, c *Conn, s *Server) (err err
 	}
 	r.reportLoss(anonymous)
 	r.retry.gtidsOff = false
+
+	// The server sends every transaction that the request does not exclude. Less than the position is excluded to make the
+	// dump start in an earlier file, or to have the sample sent again.
 	exclude := r.gtids.seen
 	r.gtids.resending = r.gtids.startFile != ""
 	if r.gtids.resending {
@@ -61,6 +65,7 @@ func (f mysqlFlavor) startDump(ctx context.Context, c *Conn, s *Server) (err err
 		exclude = r.gtids.seen.Clone()
 		exclude.Remove(r.gtids.sample.Last)
 	}
+
 	if err := r.prepareDump(c); err != nil {
 		return err
 	}
@@ -79,16 +84,20 @@ func (f mysqlFlavor) beginTx(ev *wire.Event) error {
 	if r.current.open {
 		return r.unexpectedEvent("transaction %s begins inside the previous one", g.GTID)
 	}
+
+	// Replication filters cannot affect the server's own transactions.
 	if r.dump.gate != nil && g.GTID.UUID != r.dump.server.UUID {
 		if err := r.dump.gate.admit(g.GTID); err != nil {
 			return err
 		}
 	}
+
 	r.noteStreaming()
 	r.current.begin(g, ev.Timestamp)
 	if g.ImmediateCommit == 0 { // MySQL 5.7: the header's time is reliable on the server that generated the GTID
 		r.current.originalTime = g.GTID.UUID == r.dump.server.UUID && mysqlsession.IsMySQL57(r.dump.server.Version)
 	}
+
 	if r.gtids.sample.Micros != 0 && g.GTID == r.gtids.sample.Last {
 		r.current.resent = true
 		return r.compareSample()

@@ -29,34 +29,41 @@ const (
 
 var errBetterServer = errors.New("switching to a healthier server")
 
-// monitor repeats the server checks during a dump, on a second connection. It never halts the Reader: it ends the
-// dump, and the next connect decides what to do.
+// monitor repeats the server checks during a dump, on a second connection. A dump continues without an error when its
+// server is demoted, loses its source or gets a filter, so the Reader would otherwise miss rows or wait forever.
+//
+// The monitor never halts the Reader. It ends the dump, and the next connect decides what to do.
 type monitor struct {
-	opts     *Options
-	memory   *serverMemory
-	rowless  *rowlessTail
-	health   *health
+	// These four belong to the Reader.
+	opts    *Options
+	memory  *serverMemory
+	rowless *rowlessTail
+	health  *health
+
+	// These are set before the goroutines start.
 	dump     *Conn
-	server   *Server
-	instance string          // of the dump
+	server   *Server         // the state of the dump's server at the connect
+	instance string          // Conn.Instance of the dump
 	ctx      context.Context // its cause is why the monitor ended the dump
 	cancel   context.CancelCauseFunc
 	done     sync.WaitGroup
 
+	// The goroutines pass these values to each other. See Reader.reviewDump.
 	newState atomic.Pointer[Server]              // the newest state that the Reader has not yet taken
 	position atomic.Pointer[gtid.Set]            // what the Reader had read at its last review
-	rival    atomic.Pointer[servercheck.Finding] // from watchRivals, or nil
+	rival    atomic.Pointer[servercheck.Finding] // from watchRivals to run, or nil
 
+	// mu guards conn and usedAt, and is held while conn is in use. run, watchRivals and the filterGate share conn.
 	mu     sync.Mutex
 	conn   *Conn // nil until needed
 	usedAt time.Time
 
-	// Owned by run.
+	// Once the monitor has started, only the goroutine of run uses these.
 	addressWatch  *AddressWatch
-	stateAt       time.Time // no state that the Reader has got was requested later
-	report        *servercheck.Report
+	stateAt       time.Time           // no state in newState, now or earlier, was requested after this time
+	report        *servercheck.Report // of the latest check
 	tableFindings []servercheck.Finding
-	tablesDue     time.Time
+	tablesDue     time.Time // when the tables are checked next
 	stayUntil     time.Time // no better server is looked for before then
 }
 
@@ -82,12 +89,15 @@ func (m *monitor) stop() error {
 	return nil
 }
 
+// endDump ends the monitor and the dump. Closing the socket makes the Reader's read fail, and stop then returns why.
 func (m *monitor) endDump(why error) {
 	m.withdrawCheck()
 	m.cancel(why)
 	m.dump.base().Socket().Close()
 }
 
+// run checks the server until the monitor ends. It ticks every roleInterval, and runs all checks at every period'th
+// tick. At the other ticks it only verifies Options.Primary, so that a failover is noticed within a second.
 func (m *monitor) run() {
 	period := int(min(max(m.opts.Heartbeat, roleInterval), maxCheckInterval) / roleInterval)
 	for tick, failures := 1, 0; backoff.Sleep(m.ctx, roleInterval) == nil; tick++ {
@@ -101,6 +111,7 @@ func (m *monitor) run() {
 			}
 			continue
 		}
+
 		err := m.withConn(m.check)
 		m.endDumpFor(err)
 		if m.ctx.Err() != nil {
@@ -166,6 +177,7 @@ func (m *monitor) checkRole(c *Conn) error {
 	return c.checkRole(m.ctx, m.server, m.opts.Primary)
 }
 
+// check runs all server checks, and passes the server's state to the Reader and to other monitors.
 func (m *monitor) check(c *Conn) error {
 	began := time.Now()
 	s, report, err := m.health.inspect(c)
@@ -176,9 +188,12 @@ func (m *monitor) check(c *Conn) error {
 	if !s.sameAs(m.server) {
 		return mysqlconn.ErrOtherServer
 	}
+
 	m.report, report.Findings = report, append(report.Findings, m.addressFindings()...)
 	m.shareCheck(began, s)
 	m.newState.Store(s)
+
+	// The tables are checked less often if that takes long. See tableCheckRatio.
 	if began := time.Now(); began.After(m.tablesDue) {
 		tables, err := m.health.inspectTables(c, s, report)
 		if err != nil {
@@ -247,8 +262,8 @@ func (m *monitor) addressFindings() []servercheck.Finding {
 	return nil
 }
 
-// A relay's marking and its audit have Readers of their own, named NAME+mark and so on. Their monitors send nothing
-// while the Reader named NAME finds the same server healthy.
+// A relay's marker and its audit have Readers of their own, named NAME+mark and so on. To spare the server repeated
+// checks, their monitors send nothing while the Reader named NAME finds that server healthy.
 
 // checkKey identifies a Reader's name and its server.
 type checkKey struct{ name, instance string }
@@ -281,11 +296,13 @@ func (m *monitor) borrowCheck() bool {
 	if !secondary || rank(m.report) > servercheck.Warning {
 		return false
 	}
+
 	stored, _ := passedChecks.Load(checkKey{relay, m.instance})
 	passed, ok := stored.(*passedCheck)
 	if !ok || time.Since(passed.began) > 2*maxCheckInterval {
 		return false
 	}
+
 	if passed.began.After(m.stateAt) { // an older state would look like a reset of the binlog
 		m.stateAt = passed.began
 		m.newState.Store(passed.server.withOwnSets())

@@ -22,8 +22,8 @@ type filterGate struct {
 	report     *servercheck.Report
 	group      gtid.UUID // the server's replication group, whose transactions cannot be filtered
 	beforeWait func()
-	admitted   *gtid.Set
-	checked    time.Time
+	admitted   *gtid.Set // gtid_executed at the last check that found no filter
+	checked    time.Time // when the gate last checked
 }
 
 // newFilterGate returns nil if the server does not show its filters. The monitor must not have started.
@@ -41,6 +41,7 @@ func (g *filterGate) admit(id gtid.GTID) error {
 	if id.UUID == g.group || g.admitted.Contains(id) {
 		return nil
 	}
+
 	g.beforeWait()
 	m := g.monitor
 	if err := backoff.Sleep(m.ctx, gateInterval-time.Since(g.checked)); err != nil {
@@ -56,6 +57,7 @@ func (g *filterGate) admit(id gtid.GTID) error {
 
 func (g *filterGate) check(c *Conn) error {
 	m := g.monitor
+	// The order matters: only the transactions that were executed before the filters were read may be admitted.
 	executed, err := c.Executed(m.ctx, queryTimeout)
 	if err != nil {
 		return err
@@ -93,17 +95,24 @@ var (
 	errDumpMismatch = errors.New("the dump is idle, but the server's gtid_executed differs from what was read")
 )
 
-// review returns an error if the dump should end, so that the next connect compares the position with the server.
+// review returns an error if the dump should end, so that the next connect compares the position with the server. s is
+// the server's latest state, and read is the Reader's position.
 func (v *dumpReview) review(s *Server, read *gtid.Set, file string, pos uint64) error {
 	if !s.Executed.ContainsSet(v.previous.Executed) {
 		return errGTIDsReset
 	}
+
+	// Suppose that the awaited state has executed A:1-120 and purged A:1-110. While the Reader is at A:1-100, A:101-110
+	// may still arrive. Once the Reader has A:121 without them, they never will.
 	if v.awaited == nil || read.ContainsSet(v.awaited.Executed) {
 		v.awaited = s
 	}
 	if !v.awaited.Executed.ContainsSet(read) && !read.ContainsSet(v.awaited.Purged) {
 		return errGTIDsPurged
 	}
+
+	// If nothing is written after the purge, the dump never moves past the awaited state. It then stands still although
+	// the position differs from gtid_executed.
 	v.stillReviews++
 	if file != v.file || pos != v.pos || read.Equal(s.Executed) {
 		v.stillReviews = 0
@@ -115,7 +124,8 @@ func (v *dumpReview) review(s *Server, read *gtid.Set, file string, pos uint64) 
 	return nil
 }
 
-// reviewDump exchanges state with the monitor after each of its checks.
+// reviewDump runs in Next after each check of the monitor. It gives the monitor a copy of the position, and takes the
+// server's state in exchange.
 func (r *Reader) reviewDump() {
 	d := &r.dump
 	d.monitor.position.Store(r.gtids.seen.Clone())

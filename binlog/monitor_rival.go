@@ -10,9 +10,12 @@ import (
 	"outbox-relay/internal/support/backoff"
 )
 
-// A rival is another listed server that is writable and has outbox rows which the dump's server does not get. Its role
-// proves nothing: a former primary passes all its checks, and a new one may still replicate. So its binlog is searched
-// for INSERTs among the transactions that the dump's server lacks. While none are lacking, nothing is read.
+// A rival is another listed server that is writable and has outbox rows which the dump's server does not get. For
+// example, the application has moved to a promoted replica, and the relay still reads the former primary.
+//
+// The roles prove nothing: a former primary passes all its checks, and a new one may still replicate. So the other
+// server's binlog is searched for outbox INSERTs among the transactions that are missing from the dump's server. While
+// none are missing, nothing is read.
 
 const (
 	// rivalPeriods is the interval between checks of the other addresses, in heartbeat periods.
@@ -35,16 +38,17 @@ func (v *statePair) shareGTIDs() bool {
 	return numbered(v.ours) && numbered(v.theirs) && v.ours.UUID.Kind() == v.theirs.UUID.Kind()
 }
 
-// suspect is a listed server that may be a rival.
+// suspect is a listed server that may be a rival. Its transactions are searched one round after they were first seen,
+// so that those which were merely on their way to the dump's server raise no alarm.
 type suspect struct {
-	searched *statePair // its binlog needs no search up to here; nil at first
-	waiting  *statePair // replication is being given time to bring these transactions
+	searched *statePair // the state up to which its binlog needs no search; nil at first
+	waiting  *statePair // the state whose transactions replication is being given time to deliver
 	missed   *gtid.Set  // transactions that make it a rival, or nil
 }
 
 type suspects map[string]*suspect // by Login.At
 
-// watchRivals has its own goroutine, because a dead address may block.
+// watchRivals looks for a rival until the monitor ends. It has its own goroutine, because a dead address may block.
 func (m *monitor) watchRivals() {
 	known := suspects{}
 	for backoff.Sleep(m.ctx, rivalPeriods*max(m.opts.Heartbeat, time.Second)) == nil {
@@ -71,6 +75,7 @@ func (m *monitor) findRival(known suspects, ours *Server, report *servercheck.Re
 			Remedy: "if the application writes to that server, remove the servers that are missing those rows from " +
 				"source.address and restart; otherwise make that server read-only, and insert its outbox rows on the primary",
 		}
+		// A replica or cluster node that misses another server's writes is stale, so switchIfBetter may leave it.
 		if !standsAlone(report) && !m.opts.Primary {
 			f.Severity = servercheck.Stale
 		}
@@ -82,7 +87,8 @@ func (m *monitor) findRival(known suspects, ours *Server, report *servercheck.Re
 // standsAlone reports whether a server gets no transactions from another one.
 func standsAlone(report *servercheck.Report) bool { return !report.Replica() && !report.Galera() }
 
-// isRival checks the server of l. A search that fails is repeated in the next round.
+// isRival reports whether the server of l is a rival, and updates its entry in known. A search that fails is repeated
+// in the next round.
 func (m *monitor) isRival(known suspects, l Login, ours *Server, report *servercheck.Report) bool {
 	c, err := Dial(m.ctx, l)
 	if err != nil {
@@ -93,17 +99,23 @@ func (m *monitor) isRival(known suspects, l Login, ours *Server, report *serverc
 	if err != nil || theirs.sameAs(ours) {
 		return false
 	}
+
 	now, s := &statePair{ours, theirs, time.Now()}, known[l.At()]
 	if theirs.ReadOnly {
-		if !now.shareGTIDs() { // no search looks back, so the rows after a promotion need a position before it
+		// searchByOrigin cannot look back, so the rows after a promotion are found only from a state before it.
+		if !now.shareGTIDs() {
 			known[l.At()] = &suspect{searched: now, waiting: now}
 		}
 		return false
 	}
+
+	// Start again if the address is new, leads to another server, or the server has lost transactions.
 	if s == nil || !s.waiting.theirs.sameAs(theirs) || !theirs.Executed.ContainsSet(s.waiting.theirs.Executed) {
 		known[l.At()] = &suspect{waiting: now}
 		return false
 	}
+
+	// A replica that lags needs longer than one round to get the waiting transactions.
 	if time.Since(s.waiting.at) > 2*report.Delay {
 		if now.shareGTIDs() {
 			err = m.searchByGTID(c, s, now)
@@ -117,21 +129,26 @@ func (m *monitor) isRival(known suspects, l Login, ours *Server, report *serverc
 	return s.missed != nil
 }
 
-// searchByGTID updates s.missed from the transactions that have waited and are still lacking.
+// searchByGTID updates s.missed from the waiting transactions that are still missing from the dump's server.
 func (m *monitor) searchByGTID(c *Conn, s *suspect, now *statePair) (err error) {
 	lacking := gtid.Minus(s.waiting.theirs.Executed, now.ours.Executed)
 	lacking.Subtract(now.theirs.Purged)
 	switch {
 	case s.missed != nil && !now.ours.Executed.ContainsSet(s.missed):
+		// The row that was found earlier has still not arrived.
 		return nil
 	case s.missed == nil && s.searched != nil:
+		// Only the transactions since the last search can have new rows.
 		from := s.searched.theirs.Executed
 		s.missed, err = m.findRow(c.login(), now.theirs, from, gtid.Minus(lacking, from), anyOrigin)
 		return err
 	}
+
+	// This is the first search, or the row that was found has arrived and others may not have. The missing transactions
+	// can be of any age, so only the newest files that have some of them are searched.
 	s.missed = nil
 	lacking.Subtract(now.ours.withPredecessors(now.theirs.Executed))
-	for i := 0; i < rivalFiles && !lacking.IsEmpty() && s.missed == nil; i++ { // the newest files that have any
+	for i := 0; i < rivalFiles && !lacking.IsEmpty() && s.missed == nil; i++ {
 		file, _, err := c.newestFileWhere(m.ctx, func(file string) (bool, error) {
 			before, err := c.previousGTIDs(m.ctx, file)
 			return err == nil && !before.ContainsSet(lacking), err
@@ -152,7 +169,8 @@ func (m *monitor) searchByGTID(c *Conn, s *suspect, now *statePair) (err error) 
 }
 
 // searchByOrigin is searchByGTID for servers whose positions cannot be compared. Replication keeps the server id of an
-// event, so new rows with the suspect's id are missed unless the dump's server has logged that id meanwhile.
+// event. So new rows with the suspect's id count as missed, unless the dump's server has logged that id meanwhile.
+// alone means that the dump's server replicates from no other, so that its binlog needs no search.
 func (m *monitor) searchByOrigin(c *Conn, s *suspect, now *statePair, alone bool) error {
 	if s.searched == nil {
 		return nil
@@ -165,6 +183,7 @@ func (m *monitor) searchByOrigin(c *Conn, s *suspect, now *statePair, alone bool
 	if written.IsEmpty() && s.missed == nil {
 		return nil
 	}
+
 	text, err := c.Query(m.ctx, queryTimeout, "SELECT @@global.server_id")
 	if err != nil {
 		return err
@@ -173,6 +192,7 @@ func (m *monitor) searchByOrigin(c *Conn, s *suspect, now *statePair, alone bool
 	if err != nil {
 		return err
 	}
+
 	arrived := false
 	if !alone {
 		err = m.search(m.dump.login(), now.ours, s.searched.ours.Executed, func(at scanPoint) bool {
@@ -199,8 +219,9 @@ func (s *Server) ownIn(set *gtid.Set) *gtid.Set {
 	return own
 }
 
-// findRow returns the first of some transactions after a position that inserts into a watched table, or nil. origin is
-// the server id that it must have, or 0. If the binlog cannot show that the transactions are harmless, it returns all.
+// findRow reads the binlog of s after from. It returns the first transaction in among that inserts into a watched table
+// with the server id origin, or nil. If the scan halts, nothing shows that the transactions are harmless, so it returns
+// all of them.
 func (m *monitor) findRow(l Login, s *Server, from, among *gtid.Set, origin uint32) (found *gtid.Set, _ error) {
 	if among.IsEmpty() {
 		return nil, nil

@@ -63,10 +63,10 @@ type Options struct {
 	// SchemaChanged, if not nil, reports each DDL statement on any table, before Next returns it. It must not block.
 	// Tables may then be empty.
 	SchemaChanged func(SchemaChange)
-	// CatchUps limit what is read of some transactions. Those of unwatched tables are ignored.
+	// CatchUps list the transactions that are read again for a single table. An entry for an unwatched table is ignored.
 	CatchUps []CatchUp
-	// RenamedTo, if not nil, returns the name that a table has got since, or else its argument. The columns of a table
-	// that is gone are looked up under that name. A view under the old name counts as a missing table.
+	// RenamedTo, if not nil, returns the current name of a table, which is its argument unless the table was renamed. The
+	// columns of a table that is gone are looked up under that name. A view under the old name counts as a missing table.
 	RenamedTo func(TableName) TableName
 
 	// HaltOnCaseVariant halts at any insert into an unwatched table that Tables would match if case were ignored.
@@ -120,7 +120,7 @@ type Reader struct {
 
 	own watched // the table of Options.Own
 
-	isScanner bool // the Reader is a scanner
+	isScanner bool // the Reader only searches the binlog; see scanner
 	inserted  bool // see scanPoint.inserted
 
 	columns  columnTracker
@@ -139,9 +139,11 @@ type Reader struct {
 	current     currentTx
 	xa          xaState
 	pending     pendingResult
-	result      Transaction // the step that Next returned last
+	result      Transaction // what Next returned last; reused by every call
 	updates     uint64      // see Updates
 
+	// mu guards status and health.labels. Apart from these, other goroutines use only the options, the logger, the
+	// metrics, health, servers, rowless and the memory in columns. The last four have locks of their own.
 	mu     sync.Mutex
 	status Status
 }
@@ -178,7 +180,8 @@ type Status struct {
 
 const (
 	bufferSize = 512 << 10
-	// maxPending is the most groups without watched rows that one step covers.
+	// maxPending is how many transactions without watched rows Next collects before it returns them, even though more
+	// events are buffered. It keeps the checkpoint moving during a backlog of other tables' writes.
 	maxPending = 10_000
 	// netWriteTimeout is how many seconds the server keeps a stream that is not read. It is long, so that back-pressure
 	// during a Kafka outage is not taken for a dead connection.
@@ -191,6 +194,7 @@ const (
 	minBackoff       = 50 * time.Millisecond
 	// maxBackoff is short compared with a failover, since only the next attempt notices its end.
 	maxBackoff = 2 * time.Second
+	// maxCorrupt is how many connections in a row must meet damaged bytes before the Reader halts.
 	maxCorrupt = 3
 	// lingerBytes is the size of the largest read that Options.Linger follows.
 	lingerBytes = bufferSize / 8
@@ -223,6 +227,7 @@ func newReader(o Options) (*Reader, error) {
 	if o.Allowed == nil {
 		o.Allowed = func() bool { return true }
 	}
+
 	o.OtherOutboxes = unwatchedOutboxes(&o)
 	r := &Reader{
 		opts: o, log: o.Logger, metrics: newMetrics(o.Registerer), replica: ReplicaUUID(o.Name), serverID: o.ServerID,
@@ -233,7 +238,9 @@ func newReader(o Options) (*Reader, error) {
 	}
 	r.health.reader, r.health.moveInterval, r.flavor = r, MoveInterval, mysqlFlavor{r}
 	r.buf.spool = rowbuf.Spool{Dir: o.SpoolDir, Limit: o.SpoolLimit, Reserve: o.ReserveSpool}
-	if o.Start.Kind() == gtid.KindMySQL { // it may have changed over from file offsets
+
+	// A position that has changed over from file offsets to GTIDs may still contain the offsets.
+	if o.Start.Kind() == gtid.KindMySQL {
 		r.gtids.seen = partOf(o.Start, gtid.KindMySQL)
 	}
 	if o.Gap > 0 {
@@ -243,6 +250,7 @@ func newReader(o Options) (*Reader, error) {
 	if r.serverID == 0 {
 		r.serverID = serverID(o.Name)
 	}
+
 	r.watched = newWatched(o.Tables)
 	if err := r.columns.open(r); err != nil {
 		return nil, fmt.Errorf("binlog: %w", err)
@@ -254,6 +262,7 @@ func newReader(o Options) (*Reader, error) {
 	if o.Own != (TableName{}) {
 		r.own = newWatched([]TableName{o.Own})
 	}
+
 	r.current.rows = r.buf.newLog()
 	r.status = Status{Since: time.Now()}
 	return r, nil
@@ -301,29 +310,41 @@ func (r *Reader) Close() error {
 	return nil
 }
 
-// Next blocks until it can return the next step, reconnecting as often as needed. It fails when ctx ends (promptly,
-// even on a frozen server), with ErrFenced, with a *SourceError from the stream or from every address in a row, or with
-// a permanent *ConnectError from every address before the first connect. After a *SourceError with Retry or a
-// *ConnectError, Next may be called again.
+// Next blocks until it has something to report, and reconnects as often as needed. Its result is one of these:
+//   - A committed transaction with rows of watched tables (HasRows). The result also covers the transactions without
+//     such rows that were read since the previous result.
+//   - Only transactions without watched rows. They let the checkpoint of an idle outbox follow a busy server.
+//   - No transaction. The result then only reports CaughtUp or Lost, or passes on a heartbeat.
+//
+// Next fails when ctx ends (promptly, even on a frozen server), with ErrFenced, with a *SourceError from the stream or
+// from every address in a row, or with a permanent *ConnectError from every address before the first connect. After a
+// *SourceError with Retry or a *ConnectError, Next may be called again.
 //
 // A connection ends with the ctx of the call that opened it, so calls should share one. A call with another ctx then
 // reconnects and continues.
 func (r *Reader) Next(ctx context.Context) (*Transaction, error) {
 	r.ctx = ctx
+
+	// The caller has finished with the previous result, so the memory of its rows can be reused.
 	r.result.rows.stop()
 	r.xa.releaseReturned()
 	if !r.current.open {
-		r.current.rows.Reset() // the rows of the last step
+		r.current.rows.Reset()
 	}
+
 	if ctx.Err() != nil {
 		r.disconnect(nil)
 		return nil, ctx.Err()
 	}
+
+	// Only this goroutine may read the position, so the monitor leaves the server's state here to be compared with it.
 	if m := r.dump.monitor; m != nil && m.newState.Load() != nil {
 		r.reviewDump()
 	}
+
 	for {
 		if r.dump.packets == nil {
+			// Return what the last connection has read first, because connecting may take long or end in a halt.
 			if r.pending.due() {
 				return r.emitPending(), nil
 			}
@@ -334,9 +355,13 @@ func (r *Reader) Next(ctx context.Context) (*Transaction, error) {
 				return nil, err
 			}
 		}
+
+		// The connect has removed transactions from the position. The caller must remove them too before the server sends new
+		// transactions under the same GTIDs.
 		if r.pending.lost != nil {
 			return r.emitPending(), nil
 		}
+
 		tx, err := r.readEvents()
 		if err == nil {
 			if r.servers.Errant != nil && tx.HasRows {
@@ -344,6 +369,8 @@ func (r *Reader) Next(ctx context.Context) (*Transaction, error) {
 			}
 			return tx, nil
 		}
+
+		// The connection has ended. Unless the cause is permanent, the loop connects again.
 		if ctx.Err() != nil {
 			r.disconnect(nil)
 			return nil, ctx.Err()
@@ -356,6 +383,9 @@ func (r *Reader) Next(ctx context.Context) (*Transaction, error) {
 		r.describeUnread(err)
 		r.disconnect(err)
 		r.noteSpoolFailure(err)
+
+		// If this server refused the dump, another one may still serve it. connect halts once all of them have refused. A
+		// scanner has only one server.
 		if isPermanent(err) && (r.isScanner || !r.retry.noteRefusal(r.dump.server.Address, err)) {
 			return nil, err
 		}
@@ -384,11 +414,13 @@ func (r *Reader) classifyRead(err error) error {
 		}
 	case errors.Is(err, rowbuf.ErrSpoolDisk):
 		return r.spoolDiskHalt(err)
+	// A cut connection leaves incomplete data, which is no sign of damage. ErrSpoolTaken is transient too.
 	case r.dump.packets.Failed, errors.Is(err, rowbuf.ErrSpoolTaken):
 		return err
 	case isTruncation(err) && r.noteTornFile():
 		return fmt.Errorf("%w: %s", errTornFile, r.coordinates())
 	case errors.Is(err, wire.ErrCorrupt):
+		// The bytes may have been damaged in transit, so they are requested again.
 		r.retry.corrupt++
 		if r.retry.corrupt < maxCorrupt {
 			return err
@@ -457,6 +489,8 @@ func (s *Status) failed(err error) {
 	}
 }
 
+// disconnect ends the dump, if there is one, and drops the open transaction, which the next dump sends again in full.
+// err is the failure that ended the dump, or nil if the Reader ends the dump by choice.
 func (r *Reader) disconnect(err error) {
 	if r.dump.conn == nil {
 		return
@@ -466,6 +500,8 @@ func (r *Reader) disconnect(err error) {
 	}
 	r.dump.conn.logOut()
 	r.closeArchived()
+
+	// The monitor ends a dump by closing its socket. Its reason then says more than the failed read does.
 	if r.dump.monitor != nil {
 		if why := r.dump.monitor.stop(); why != nil && err != nil {
 			err = why
@@ -478,9 +514,11 @@ func (r *Reader) disconnect(err error) {
 		}
 		r.dump.monitor, r.dump.gate = nil, nil
 	}
+
 	r.flushMetrics()
 	r.dump.conn, r.dump.packets = nil, nil
 	r.current.drop()
+
 	r.metrics.connected.Set(0)
 	r.setStatus(func(s *Status) {
 		s.Connected, s.Searching = false, false
@@ -502,6 +540,7 @@ func (r *Reader) waitToConnect(ctx context.Context) error {
 			return err
 		}
 	}
+
 	for !r.opts.Allowed() {
 		if err := r.sleep(ctx, allowedPause); err != nil {
 			return err
@@ -516,6 +555,8 @@ func (r *Reader) beforeRead() {
 	if !r.current.originalTime {
 		r.offerReplicatedTime()
 	}
+
+	// After a small read, a short pause lets several transactions arrive, which then share one read and one flush.
 	n := r.dump.packets.Bytes - r.dump.bytesAtLastWait
 	r.dump.bytesAtLastWait = r.dump.packets.Bytes
 	if r.opts.Linger > 0 && n > 0 && n <= lingerBytes {
@@ -523,6 +564,7 @@ func (r *Reader) beforeRead() {
 	}
 }
 
+// sleep pauses after it has let the caller flush its batch.
 func (r *Reader) sleep(ctx context.Context, d time.Duration) error {
 	r.opts.BeforeWait()
 	return backoff.Sleep(ctx, d)

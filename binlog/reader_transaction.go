@@ -8,28 +8,30 @@ import (
 	"outbox-relay/binlog/internal/rowbuf"
 )
 
-// Transaction is one step of the source: a committed transaction with rows of watched tables, or a run of other
-// transactions that only advances the position. It belongs to the Reader and is valid until the next call to Next.
+// Transaction is a result of Reader.Next. Despite its name it can cover any number of consecutive transactions, of
+// which only the last may have rows of watched tables. It belongs to the Reader and is valid until the next call to
+// Next.
+//
+// For example, if A:7 and A:8 wrote other tables and A:9 inserted outbox rows, Ranges is A:7-9 and GTID is A:9.
 type Transaction struct {
-	// Ranges are the GTIDs that the position gains once this step's rows and all earlier steps are published. They include
-	// the transactions without watched rows since the previous step. Ranges is empty only if the step merely reports
-	// CaughtUp or Lost.
+	// Ranges are the GTIDs that the position gains once the rows of this result and of all earlier results are published.
+	// Ranges is empty only if the result merely reports CaughtUp or Lost.
 	Ranges []gtid.Range
-	// Lost are transactions of earlier steps that leave the position before it gains Ranges, because the server lacks
-	// them. It is nil except under Options.ContinueDiverged, for transactions without outbox rows, and
-	// for a deleted MariaDB domain.
+	// Lost are transactions of earlier results that the server does not have. They must leave the position before it gains
+	// Ranges. Lost is nil except under Options.ContinueDiverged, for transactions without outbox rows, and for a deleted
+	// MariaDB domain.
 	Lost *gtid.Set
 	// GTID names the transaction that has the rows; for an XA transaction, its XA COMMIT. It is zero without rows.
 	GTID gtid.GTID
 	// GTIDText is GTID as text.
 	GTIDText []byte
-	// CommitMicros is when the step's last transaction committed on its original server, in Unix microseconds. MySQL 5.7
+	// CommitMicros is when the last of the transactions committed on its original server, in Unix microseconds. MySQL 5.7
 	// and MariaDB do not log that time. It is then the time on the server being read, and Last is zero if another server
 	// generated the GTID.
 	CommitMicros int64
-	// Transactions is the number of transactions in the step.
+	// Transactions is the number of transactions that the result covers.
 	Transactions int
-	// Own is set if all of them wrote only to Options.Own.
+	// Own is set if all those transactions wrote only to Options.Own.
 	Own bool
 	// CaughtUp is set if the source had nothing more to send at this point.
 	CaughtUp bool
@@ -38,7 +40,7 @@ type Transaction struct {
 	// Alone is set if the transaction that has the rows changed no table except the watched tables, Options.OtherOutboxes
 	// and Options.Own. A write in statement format counts as a change of another table.
 	Alone bool
-	// File and Position are the binlog coordinates of the step's end.
+	// File and Position are the binlog coordinates that the Reader had reached when it returned the result.
 	File     string
 	Position uint64
 	// Last is the transaction that committed at CommitMicros, or zero if that is unknown.
@@ -64,14 +66,15 @@ type Row struct {
 	Limit int64
 }
 
-// rowWalk iterates over the rows of a committed transaction.
+// rowWalk iterates over the rows of a committed transaction. The log has an entry for each row event that was kept, and
+// an entry can have many rows.
 type rowWalk struct {
-	log     rowbuf.Cursor
+	log     rowbuf.Cursor // over the entries
 	entry   rowbuf.Entry
-	rows    event.Rows
+	rows    event.Rows // over the rows of entry
 	cells   []event.Cell
-	inEntry bool // rows is reading entry
-	number  int
+	inEntry bool            // rows is reading entry
+	number  int             // the next Row.Number
 	flags   event.RowsFlags // of entry
 }
 
@@ -109,6 +112,8 @@ func (t *Transaction) NextRow(r *Row) (bool, error) {
 			}
 			w.inEntry = false
 		}
+
+		// Go on to the next entry. A result without rows has no log.
 		if !w.log.Started() {
 			return false, nil
 		}
@@ -170,7 +175,8 @@ func (w *rowWalk) open() error {
 	return nil
 }
 
-// corrupt names both GTIDs of an XA transaction: if only its COMMIT were skipped, the branch would stay pending.
+// corrupt returns the halt for a row that cannot be decoded. For an XA transaction it names both GTIDs: if only the XA
+// COMMIT were skipped, the branch would stay pending.
 func (t *Transaction) corrupt(err error) error {
 	var set gtid.Set
 	set.Add(t.GTID)

@@ -15,33 +15,18 @@ import (
 	"outbox-relay/internal/support/backoff"
 )
 
-// This file decides whether a Reader can continue on a server from its position (r.gtids.seen), which is the set of
-// transactions that it has read. Rows could otherwise be skipped unnoticed in two situations. In the examples, the
-// position is A:1-100.
+// This file decides whether a Reader can continue on a server from its position, which is the set of transactions that
+// it has read. Rows could otherwise be skipped unnoticed in three situations. In the examples, the position is A:1-100.
+//   - Divergence: the server has lost transactions that were read. After a failover, it may have only A:1-97.
+//   - Gap: the server has purged transactions that were not read. If it has purged A:1-120, the gap is A:101-120.
+//   - Reuse: the server has lost A:98-100, and has given those GTIDs to new transactions. Comparing sets cannot reveal
+//     that, so the Reader also compares a commit time (see Place). Reuse counts as a divergence.
 //
-//   - Divergence: the server has lost transactions that were read. After a failover, it may have only A:1-97. The
-//     Reader halts with a *SourceError whose field Lost has those transactions.
-//   - Gap: the server has purged transactions that were not read. If it has purged A:1-120, the gap is A:101-120. The
-//     Reader halts with a *SourceError whose field Missing has those transactions.
+// The Reader then halts, unless a policy (Options.ContinueDiverged or Options.SkipGap) lets it continue. Under a
+// policy, it reports a possible loss for every gap. For a divergence it does so only if the server may also have lost
+// transactions that the Reader never read.
 //
-// A policy (Options.ContinueDiverged or Options.SkipGap) lets the Reader continue instead. The Reader then passes the
-// halt's Unread, a possible loss, to the callback Options.Lost. A gap always has an Unread. A divergence has one only
-// if the server may also have lost transactions that the Reader never read. A halt's Retry says that connecting again
-// is safe and may succeed. An error that is not a *SourceError is called transient.
-//
-// comparePosition makes the decision, for two kinds of caller:
-//   - Reader.acceptServer calls it at every connect, and then calls applyPositionChange if it chooses that server.
-//   - CanResume and LostHistory only ask what would happen. They use a temporary Reader without policies (tryPosition).
-//
-// A position consists of MySQL GTIDs, MariaDB GTIDs or file offsets (gtid.KindMySQL, KindMariaDB and KindFile). All
-// three are held in a gtid.Set, and r.flavor has the code that differs between them.
-//
-// A server can lose a transaction and then reuse its GTID for another, which a comparison of sets cannot reveal. So the
-// Reader keeps a "sample": the GTID and commit time of the last transaction read (r.gtids.location.Last and Micros). If
-// the server has another time for that GTID, the server has reused the GTID. See resume_reuse.go.
-//
-// Conn is a connection to the server. Server holds the state that was read from the server: Executed has all of its
-// transactions, and Purged has those that are no longer in its binlogs.
+// comparePosition makes the decision at every connect. CanResume and LostHistory only ask what it would decide.
 
 const (
 	// missingGTIDsWait is how long HasExecuted waits for missing transactions before it returns an error. It covers the
@@ -471,7 +456,6 @@ func (r *Reader) applyPositionChange(s *Server, change positionChange) {
 	}
 
 	if lost := change.lost; lost != nil {
-		// reportLoss passes a possible loss to Options.Lost, and ignores nil.
 		r.reportLoss(change.divergenceLoss)
 		r.log.Warn("the source lacks transactions that were read and published; continuing without them "+
 			"(source.on_divergence: continue)", "address", s.Address, "transactions", lost.String(), "count", lost.Count())
@@ -498,7 +482,7 @@ func (r *Reader) applyPositionChange(s *Server, change positionChange) {
 // includes them, so that the checkpoint advances past them.
 func (r *Reader) skipPurged(purged *gtid.Set) {
 	// The skipped transactions may have contained DDL or outbox rows. So the known column layouts cannot be trusted, and
-	// the transactions must not count as having had no rows. r.pending collects the ranges for the next result of Next.
+	// the transactions must not count as having had no rows.
 	r.columns.dropLayoutsForGap(purged)
 	r.rowless.nextMayHaveRows = true
 	r.gtids.seen.AddSet(purged)

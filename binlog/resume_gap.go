@@ -20,33 +20,24 @@ import (
 )
 
 // This file keeps the Reader from missing transactions when it resumes, and explains why a server refuses to send a
-// binlog. A dump is the stream of events that a server sends to a replica.
+// binlog.
 //
-// The Reader's position, r.gtids.seen, is the set of transactions that it has read. r.gtids.location is the file and
-// offset at which the last of them ended. The position has one of three forms, and r.flavor has the code for each:
-//   - MySQL GTIDs. MySQL chooses the file at which the dump starts.
-//   - MariaDB GTIDs. The Reader requests the dump by file and offset.
-//   - File offsets (seen.Kind() == gtid.KindFile), where the set's numbers are the bytes of the binlog that were read.
-//     The Reader requests the dump by file and offset.
-//
-// With MySQL GTIDs, the server can choose too late a file, and leave out unread transactions without any error. The
-// following steps prevent that. The rest of this file serves all three forms.
-//  1. Before each dump, startDump stores the result of firstUnreadFile in r.gtids.unreadFile.
-//  2. If the dump starts in a later file, checkFirstFile moves that name to r.gtids.startFile and ends the dump.
+// With MySQL GTIDs, the server chooses the file at which a dump starts. It can choose too late a file, and then leaves
+// out unread transactions without any error. The Reader prevents that as follows:
+//  1. Before each dump, startDump stores the result of firstUnreadFile in gtidState.unreadFile.
+//  2. If the dump starts in a later file, checkFirstFile moves that name to gtidState.startFile and ends the dump.
 //  3. The next startDump requests the dump with positionForFile(startFile), and clears both fields.
 //  4. That dump repeats transactions that were already read. skipResentEvent ignores their events.
 //
-// A halt is a *SourceError. Its Missing has the unread transactions that a skip by the operator would add to the
-// position, and is nil if they are unknown. At is the file and offset of a transaction without a GTID. Retry means that
-// the same call is safe to repeat, and may succeed once the server's state has changed.
+// With MariaDB and with file offsets, the Reader chooses the file itself. The rest of this file serves all flavors.
 
 // Place holds a reader's coordinates in one server's binlog. The zero value means that they are unknown.
 type Place struct {
 	Server   gtid.UUID
 	File     string
 	Position uint64 // byte offset, between two events
-	// Last is the last transaction read. Micros is its commit time in Unix microseconds, or 0 if that is unknown. The time
-	// distinguishes the transaction from another one that reuses its GTID.
+	// Last is the last transaction read. Micros is its commit time in Unix microseconds, or 0 if that is unknown. Together
+	// they are called the sample. If a server has another time for that GTID, the server has reused the GTID.
 	Last   gtid.GTID
 	Micros int64
 }
@@ -337,13 +328,11 @@ func (c *Conn) previousGTIDs(ctx context.Context, file string) (*gtid.Set, error
 	return new(gtid.Set), nil
 }
 
-// skipResentEvent skips an event of a transaction that the Reader has already read and has received again. r.current is
-// the open transaction. The flavor sets r.current.resent when such a transaction starts, and the transaction's events
-// then come here until endResentTx clears the flag.
+// skipResentEvent skips an event of a transaction that the Reader has already read and has received again.
 //
-// The event is inspected only to find the end of the transaction. r.current.begun is set after BEGIN or XA START.
-// Without either, the transaction consists of a single statement or incident. A payload event contains a whole
-// compressed transaction, so it always ends the transaction.
+// The event is inspected only to find the end of the transaction. Without BEGIN or XA START, the transaction consists
+// of a single statement or incident. A payload event contains a whole compressed transaction, so it always ends the
+// transaction.
 func (r *Reader) skipResentEvent(ev *wire.Event) error {
 	g := &r.current
 	switch ev.Type {
@@ -392,11 +381,6 @@ func (r *Reader) skipResentEvent(ev *wire.Event) error {
 // every connection might fail right after the same resent transaction.
 func (r *Reader) endResentTx() {
 	// Make sure that the position has the whole transaction, because a skip by an operator adds only its GTID.
-	// r.addWithoutRows adds numbers to the position without any rows.
-	//
-	// A transaction is wide if it also covers other numbers, which r.flavor.extraNumbers returns. In a position of file
-	// offsets, those are the offsets of its other bytes. On MariaDB, they are the sequence numbers that were left out
-	// before it.
 	if g := &r.current; g.hasExtra {
 		r.addWithoutRows(setOf(single(g.gtid), r.flavor.extraNumbers()))
 	} else if !r.gtids.seen.Contains(g.gtid) {

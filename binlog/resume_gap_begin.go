@@ -9,21 +9,12 @@ import (
 
 // When a server has purged transactions that the Reader has not read (a gap), the relay can record a possible loss. The
 // repair of that loss compares the outbox rows of a time range with Kafka. This file finds the start of that range,
-// because without a start the repair has to check all history. Reader.comparePosition calls gapStartTime.
+// because without a start the repair has to check all history.
 //
-// The Reader's position, r.gtids.seen, is a gtid.Set of one of three kinds: MySQL GTIDs, MariaDB GTIDs
-// (gtid.KindMariaDB), or an offset in a binlog file (gtid.KindFile). The start comes from one of these times:
-//   - The sample is the last transaction read, r.gtids.location.Last, with its original commit time. lastCommit returns
-//     that time. There is no sample after a first start, a skip or "checkpoint set", or if the binlog has only a
-//     replica's time for the transaction.
-//   - r.servers.Timed is a reading of one server's clock for one position. Timed.Ended is a time at which that server
-//     had executed nothing beyond the position, or 0 if no such time is known.
-//   - r.servers.beforeReset is the time of the last commit that was read before the binlog was reset.
-//   - r.servers.Replicated is a replicatedTime. The first half of this file maintains it.
-//
-// r.servers is a serverMemory. Timed and Replicated are stored with the checkpoint, and the goroutine that saves the
-// checkpoint reads them under the lock mu. beforeReset and offeredMicros are not stored. Only the Reader's goroutine
-// uses those two, so they need no lock.
+// The best start is the commit time of the last transaction read, which is the sample. But there is no sample after a
+// first start, a skip or "checkpoint set", or if the binlog has only a replica's time for the transaction. gapStartTime
+// then uses a time from serverMemory: Timed, beforeReset or Replicated. The first half of this file maintains the last
+// of these.
 
 // replicatedTime is a recent transaction that was read from a MariaDB replica, with the time in the replica's binlog.
 // That time is no later than the original commit, so it is a lower bound for the commits of later transactions. It is
@@ -53,8 +44,8 @@ func (t *replicatedTime) gtidIn(position *gtid.Set) (gtid.GTID, bool) {
 // transaction. A waiting candidate is not replaced, or a lagging checkpoint might never reach one.
 func (r *Reader) offerReplicatedTime() {
 	g, m := &r.current, &r.servers
-	// r.current is the latest transaction. It is a candidate only if it was read to its end (it is not open), has a
-	// MariaDB GTID, and committed at least replicatedTimeStep after the previous candidate.
+	// The latest transaction is a candidate only if it was read to its end, has a MariaDB GTID, and committed at least
+	// replicatedTimeStep after the previous candidate.
 	if g.open || g.gtid.UUID.Kind() != gtid.KindMariaDB ||
 		g.commitMicros < m.offeredMicros+replicatedTimeStep.Microseconds() {
 		return

@@ -28,16 +28,8 @@ import (
 //     the MySQL server that generated the sample, because another server might not send the sample first.
 //   - Probe: before the main dump, reusedGTIDs fetches the sample with a separate dump, called a probe. After a
 //     mismatch in either kind of check, further probes find the first GTID that was reused.
-//   - No sample (!hasSample()): reusedSincePositionTime probes for GTIDs of the position that committed after a
-//     recorded time of the server's clock. It finds nothing if no time was recorded for this position on this server.
-//
-// The functions decide by these values:
-//   - r.gtids.seen is the position, which contains every transaction that has been read.
-//   - s.Executed and s.Purged are the gtid_executed and gtid_purged of the server to which the Reader is connecting.
-//   - r.gtids.location is a Place, whose fields Last and Micros are the sample's GTID and commit time.
-//   - r.gtids.sample is a copy of that Place, which is set only while the main dump has yet to resend the sample.
-//   - r.gtids.mustProbeReuse demands a probe even where the main dump could check the sample. It is set if the resent
-//     sample differed, or if no main dump will follow, for example because the Reader is about to halt at a gap.
+//   - No sample: reusedSincePositionTime probes for GTIDs of the position that committed after a recorded time of the
+//     server's clock. It finds nothing if no time was recorded for this position on this server.
 
 // errSampleDiffers ends the main dump, so that the next connect can find out which GTIDs were reused.
 var errSampleDiffers = errors.New("the last transaction read has another commit time on the server now")

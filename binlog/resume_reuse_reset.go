@@ -13,29 +13,17 @@ import (
 	"outbox-relay/internal/problem/loss"
 )
 
-// A binlog reset (RESET MASTER, or RESET BINARY LOGS AND GTIDS) deletes all binlog files and numbers the new ones from
-// 1 again. Transactions that the Reader had not yet read are gone. Usually the Reader notices a reset by its sample,
-// which is the last transaction that it read: on the server, that GTID is missing or has another commit time.
+// A binlog reset (RESET MASTER, or RESET BINARY LOGS AND GTIDS) deletes all binlog files and numbers the new ones
+// from 1 again. Transactions that the Reader had not yet read are gone. Usually the Reader notices a reset by its
+// sample, which is the last transaction that it read: on the server, that GTID is missing or has another commit time.
 //
 // That check fails if the Reader's position is empty, or if the server lists the sample as purged. Suppose that the
 // Reader stops at A:1-100, in binlog.000007. The server commits A:101-105 and is reset, and an operator sets
 // gtid_purged to A:1-100. The server then has exactly the GTIDs of the position, so reading can continue, but five
 // transactions were never read. Only the files reveal the reset: the newest one is now binlog.000001. At each connect,
-// comparePosition calls detectBinlogReset to look for such signs, so that the Reader reports a possible loss before it
-// continues.
+// detectBinlogReset looks for such signs, so that the Reader reports a possible loss before it continues.
 //
 // The file also has seemsResetOrRestored, for a divergence: transactions that were read are missing from the server.
-//
-// The functions decide by these inputs:
-//   - r.gtids.seen is the position.
-//   - r.gtids.location holds the sample, as a GTID (Last) and a commit time (Micros). It also holds the server's UUID,
-//     the file and the offset (Position) at which the Reader stopped. hasSample is true if the commit time is known and
-//     the position contains Last.
-//   - r.servers.Timed stands in for the sample when there is none, as after a first start. It holds a position, a time
-//     at which a server had executed that position, and the binlog file that the server was then writing. It may be
-//     nil, and isFor is then false. Only this goroutine changes Timed, so only a change needs r.servers.mu.
-//   - s is the server to which c has just connected. s.Purged is its gtid_purged, and s.generates reports whether the
-//     server itself assigns the GTIDs of a UUID.
 
 // detectBinlogReset returns a possible loss if the server's binlog files show that it was reset, and otherwise nil. It
 // is called only if the GTIDs show neither a gap nor a divergence. If a query fails, the reset goes undetected; that is

@@ -40,6 +40,7 @@ type gtidState struct {
 //
 // Only the goroutine that calls Reader.Next changes the tail. Any goroutine may call partToStore and intersect.
 type rowlessTail struct {
+	// mu guards set and checkpointSaves. The goroutine that changes them may read them without the lock.
 	mu  sync.Mutex
 	set *gtid.Set // the part of the tail that is stored with the checkpoint; nil if the tail is empty
 
@@ -51,8 +52,7 @@ type rowlessTail struct {
 	nextMayHaveRows bool
 }
 
-// extend adds a step to the tail. A step is one result of Reader.Next and can cover many transactions. The caller
-// passes only steps without rows.
+// extend adds a result of Reader.Next, which must have no rows, to the tail.
 func (t *rowlessTail) extend(result *Transaction) {
 	if len(result.Ranges) == 0 {
 		return
@@ -68,8 +68,7 @@ func (t *rowlessTail) extend(result *Transaction) {
 		t.set = new(gtid.Set)
 	}
 
-	// result.Own is set if the step consists only of checkpoint saves. Once any other step follows, the saves are no
-	// longer at the end of the tail, and move to set.
+	// Once any other transaction follows them, the checkpoint saves are no longer at the end of the tail, and move to set.
 	target := t.set
 	switch {
 	case result.Own && t.checkpointSaves == nil:

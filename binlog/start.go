@@ -51,6 +51,7 @@ func FirstPosition(ctx context.Context, o StartOptions) (*gtid.Set, error) {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
 	o.XAWait = cmp.Or(o.XAWait, xaWait)
+
 	rotation := NewTour(o.Login, o.Addresses)
 	f := startFinder{opts: o}
 	choice := startChoice{accepted: servercheck.Warning}
@@ -66,6 +67,8 @@ func FirstPosition(ctx context.Context, o StartOptions) (*gtid.Set, error) {
 		if ctx.Err() != nil {
 			return nil, ctx.Err()
 		}
+
+		// No other server would help with a value that cannot be parsed.
 		if errors.As(err, new(*startError)) {
 			return nil, err
 		}
@@ -76,6 +79,7 @@ func FirstPosition(ctx context.Context, o StartOptions) (*gtid.Set, error) {
 		if err := rotation.Failed(err, permanent); err != nil {
 			return nil, err
 		}
+
 		if attempt == 0 {
 			o.Logger.Warn("cannot read from the source; retrying", "err", err)
 		}
@@ -85,15 +89,17 @@ func FirstPosition(ctx context.Context, o StartOptions) (*gtid.Set, error) {
 	}
 }
 
-// startChoice finds the healthiest server: each round accepts the best rank that the one before passed over.
+// startChoice finds the healthiest server. The first round accepts only a healthy one. Each later round accepts the
+// best rank that the round before has passed over, so a stale replica is used only if nothing better responds.
 type startChoice struct {
-	accepted   servercheck.Severity
+	accepted   servercheck.Severity   // the worst rank that this round accepts
 	passedOver []servercheck.Severity // in this round
 	undecided  int                    // servers of this round that were passed over or had a transient error
 }
 
-// nextRound accepts even a filtering server as the last resort, since only a checkpoint can remember its filter. A
-// start at earliest first waits for unreachable servers, whose binlogs may go back further.
+// nextRound lowers the demands for the next round. As the last resort it accepts even a server with a filter, because
+// only a checkpoint can remember that filter. A start at earliest first waits for the unreachable servers, whose
+// binlogs may go back further.
 func (c *startChoice) nextRound(start string) {
 	if len(c.passedOver) > 0 {
 		best := slices.Min(c.passedOver)
@@ -110,7 +116,8 @@ type startError struct{ err error }
 func (e *startError) Error() string { return "source.start: " + e.err.Error() }
 func (e *startError) Unwrap() error { return e.err }
 
-// tryServer gets the position from one server.
+// tryServer returns the first position on the server of f.login, unless that server is unusable or choice passes it
+// over.
 func (f *startFinder) tryServer(ctx context.Context, choice *startChoice) (*gtid.Set, error) {
 	c, err := Dial(ctx, f.login)
 	if err != nil {
@@ -121,9 +128,12 @@ func (f *startFinder) tryServer(ctx context.Context, choice *startChoice) (*gtid
 	if err != nil {
 		return nil, err
 	}
+
+	// StartOptions.Early tolerates two halts. One is a MariaDB account that may not list the binlogs: gtid_binlog_state
+	// needs no privilege, so s.Executed is known anyway. The other is the wrong binlog_format.
 	early := f.opts.Early && f.opts.Start == "latest"
 	unlisted := early && c.mariaDB() && s.denied != nil && s.denied.Reason == ReasonPrivilege
-	if unlisted { // its state needs no privilege
+	if unlisted {
 		s.denied = nil
 	}
 	err = c.Delivers(s, nil, f.opts.Primary)
@@ -131,6 +141,8 @@ func (f *startFinder) tryServer(ctx context.Context, choice *startChoice) (*gtid
 	if tolerated := early && halts && halt.Reason == ReasonFormat; err != nil && !tolerated {
 		return nil, err
 	}
+
+	// Delivers has left out the filters on the tables. Here they only affect the server's rank.
 	report, err := c.checkServer(s, f.opts.Tables, f.opts.Primary)
 	if err != nil {
 		return nil, err
@@ -139,17 +151,21 @@ func (f *startFinder) tryServer(ctx context.Context, choice *startChoice) (*gtid
 		choice.passedOver = append(choice.passedOver, own)
 		return nil, tryOthersFirst(findingAt(s, servercheck.Worst(report.Findings)))
 	}
+
 	if s.Format != "ROW" {
 		f.opts.Logger.Warn("taking the start position although binlog_format is not ROW; each write that is logged as a "+
 			"statement from now on may halt the relay",
 			"hint", stepsNewPosition.After("if there are many, fix the format and then ").Line())
 	}
+
 	set, ended := s.Executed, int64(0)
 	if !unlisted {
+		// The clock is read before the position is taken, so every transaction after the position commits after this time.
 		if f.opts.Start == "latest" && f.opts.Servers != nil {
 			c.ReadClock(ctx, s)
 			ended = s.clock
 		}
+		// A position of file offsets must name its server and its file, unless find has added them already.
 		if set, err = f.find(ctx, c, s); err == nil && set.Origin().File == 0 {
 			err = c.tieToBinlog(ctx, s, set)
 		}
@@ -160,13 +176,13 @@ func (f *startFinder) tryServer(ctx context.Context, choice *startChoice) (*gtid
 	return set, err
 }
 
-// serversFor returns the Options.Servers of a first position on s. ended is positionTime.Ended.
+// serversFor returns the Options.Servers that belong with a first position on s. ended becomes positionTime.Ended.
 func (f *startFinder) serversFor(
 	ctx context.Context, c *Conn, s *Server, position *gtid.Set, ended int64,
 ) (json.RawMessage, error) {
 	var memory serverMemory
 	memory.tieTo(s)
-	if f.opts.Start == "latest" || s.Executed.ContainsSet(position) { // a typed position may lie ahead
+	if f.opts.Start == "latest" || s.Executed.ContainsSet(position) { // an operator's position may lie ahead
 		c.ReadClock(ctx, s)
 		memory.Timed = s.newPositionTime(position)
 		if memory.Timed != nil {
@@ -202,9 +218,11 @@ func (f *startFinder) find(ctx context.Context, c *Conn, s *Server) (*gtid.Set, 
 	case "earliest":
 		return f.earliest(ctx, c, s)
 	}
+
 	if t, err := time.Parse(time.RFC3339, f.opts.Start); err == nil {
 		return c.PositionAt(ctx, s, t)
 	}
+
 	set, err := gtid.ParseSet(f.opts.Start)
 	if err != nil {
 		return nil, &startError{err}
@@ -225,6 +243,7 @@ func (c *Conn) CanStart(ctx context.Context, s *Server, position *gtid.Set) erro
 		problem.Do("otherwise set source.start to snapshot to publish the rows that are still in the outbox tables"),
 		stepFindDeleted,
 	}
+
 	gap := gtid.Minus(s.Purged, position)
 	if gap.IsEmpty() {
 		return nil
@@ -237,16 +256,20 @@ func (c *Conn) CanStart(ctx context.Context, s *Server, position *gtid.Set) erro
 		}
 		return halt.advise(problem.Hint(textArchive), orSnapshot)
 	}
+
 	_, err := c.readsThroughArchive(ctx, s, position, Place{})
 	hole, ok := errors.AsType[*SourceError](err)
 	if !ok {
 		return err
 	}
+	// If only a part of the gap is missing, the archive has something to start with.
 	if hole.Reason == ReasonPurged && hole.Missing != nil && !hole.Missing.ContainsSet(gap) {
 		return nil
 	}
+
+	// The usual advice is fix or source.on_gap. Both need a checkpoint, so a snapshot is advised in their place.
 	steps := hole.Advice()
-	if i := slices.Index(steps, stepsGapTables[0]); i >= 0 { // skip and source.on_gap need a checkpoint
+	if i := slices.Index(steps, stepsGapTables[0]); i >= 0 {
 		_ = hole.advise(steps[:i], orSnapshot, steps[i+len(stepsGapTables):])
 	}
 	return hole

@@ -14,8 +14,9 @@ import (
 	"outbox-relay/internal/problem/loss"
 )
 
-// Reading by GTID starts in the last file that has nothing unread before it. So it silently passes the files from
-// before a switch to GTIDs, and a search for a time must not count them.
+// A transaction without a GTID is called anonymous. A dump by GTID starts in the last file that has no unread GTID
+// before it, so it silently passes the files from before a switch to GTIDs. A search for a time must not count those
+// files, and a Reader that passes them must report a possible loss.
 
 // dumpStart returns the file in which a dump from a position starts.
 func (c *Conn) dumpStart(ctx context.Context, position *gtid.Set) (string, error) {
@@ -26,8 +27,9 @@ func (c *Conn) dumpStart(ctx context.Context, position *gtid.Set) (string, error
 	return file, err
 }
 
-// anonymousUntil returns when the file was begun that follows those passed from a position, or 0 if there are none.
-// Files without rows do not count: a new server often gets its accounts and tables before its GTIDs.
+// anonymousUntil returns the time up to which a dump from a position passes anonymous rows, or 0 if it passes none.
+// That is the creation time of the file after the last one with such rows. Files without rows do not count, because a
+// new server often gets its accounts and tables before its GTIDs.
 func (c *Conn) anonymousUntil(ctx context.Context, s *Server, position *gtid.Set) (seconds uint32, _ error) {
 	if c.positionKind(s) != gtid.KindMySQL {
 		return 0, nil
@@ -40,6 +42,8 @@ func (c *Conn) anonymousUntil(ctx context.Context, s *Server, position *gtid.Set
 	if err != nil {
 		return 0, err
 	}
+
+	// Go back from the dump's first file. A file that begins with a GTID ends the search.
 	for i := slices.IndexFunc(files, func(f binlogFile) bool { return f.name == start }); i > 0; i-- {
 		anonymous := false
 		for e, err := range c.events(ctx, files[i-1].name, wire.FileStart) {
@@ -59,8 +63,8 @@ func (c *Conn) anonymousUntil(ctx context.Context, s *Server, position *gtid.Set
 	return 0, nil
 }
 
-// anonymousBeside reports whether a dump from a position passes the file of its last transaction, and that file also
-// has one without a GTID, as under OFF_PERMISSIVE. The file may be large, so the server searches it: it refuses a dump.
+// anonymousBeside reports whether a dump from a position passes the file of the last transaction read, and that file
+// also has an anonymous transaction, as it can under gtid_mode=OFF_PERMISSIVE.
 func (c *Conn) anonymousBeside(ctx context.Context, s *Server, position *gtid.Set, last gtid.GTID) (bool, error) {
 	start, err := c.dumpStart(ctx, position)
 	if err != nil {
@@ -70,6 +74,9 @@ func (c *Conn) anonymousBeside(ctx context.Context, s *Server, position *gtid.Se
 	if err != nil || !before.Contains(last) || s.Purged.Contains(last) {
 		return false, err
 	}
+
+	// The file may be large, so the server is made to search it. A dump that asks only for last starts in that file, and
+	// the server ends the dump with an error if it meets an anonymous transaction.
 	others := s.Executed.Clone()
 	others.Remove(last)
 	files := 0
@@ -86,7 +93,8 @@ func (c *Conn) anonymousBeside(ctx context.Context, s *Server, position *gtid.Se
 	return false, classify(err, s.Address, c.login().User)
 }
 
-// noteGTIDsOff handles an error of the server checks. After a purge, nothing else shows that GTIDs were off.
+// noteGTIDsOff remembers if the server checks have found GTIDs off on the server that was read last. Once the files of
+// that period are purged, nothing else shows that GTIDs were off.
 func (r *Reader) noteGTIDsOff(s *Server, err error) {
 	if e, ok := errors.AsType[*SourceError](err); ok && e.Reason == ReasonGTIDMode && s != nil {
 		r.retry.gtidsOff = r.retry.gtidsOff || s.UUID == r.gtids.location.Server
@@ -103,12 +111,14 @@ func (r *Reader) passedAnonymous(ctx context.Context, c *Conn, s *Server) (*loss
 	if place.Server == s.UUID && (place.File == "" || !c.hasPurged(ctx, place.File)) {
 		return nil, nil // firstUnreadFile halts instead, and a skip of that halt removes the file
 	}
+
 	read := time.UnixMicro(place.Micros)
 	until, err := c.anonymousUntil(ctx, s, r.gtids.seen)
 	passed := int64(until) > read.Unix() || r.retry.gtidsOff && place.Server == s.UUID
 	if err == nil && !passed {
 		passed, err = c.anonymousBeside(ctx, s, r.gtids.seen, place.Last)
 	}
+
 	denied, ok := errors.AsType[*SourceError](err)
 	if ok && denied.Reason == ReasonPrivilege || mysqlconn.Refused(err) {
 		err = nil // the server will not show its files, so they cannot be checked
@@ -116,6 +126,7 @@ func (r *Reader) passedAnonymous(ctx context.Context, c *Conn, s *Server) (*loss
 	if err != nil {
 		return nil, err
 	}
+
 	if !passed {
 		return c.archivedAnonymous(ctx, s, place)
 	}

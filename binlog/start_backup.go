@@ -13,19 +13,27 @@ import (
 	"outbox-relay/internal/mysql/mysqlsession"
 )
 
-// restoredBackup is the transactions that a server has from a backup. The zero value means none.
+// restoredBackup describes the transactions that a server has from a backup, and that are in none of its binlogs. The
+// zero value means that there are none.
+//
+// A search for a time assumes that the binlog has everything since its oldest file was created. A restore breaks
+// that: a server that was set up at 09:00 may get a backup from 11:00, and a start at 10:00 would miss an hour of rows.
 type restoredBackup struct {
 	gtids *gtid.Set // empty if the server does not count them as purged
-	// until is the last second in which they may have committed. The server's first file can be older than the backup,
-	// so only the first replicated transaction shows that, or else the first write of an application.
+	// until is the last second in which they may have committed. Only the first replicated transaction shows that time, or
+	// on a server that has not replicated, the first write of an application.
 	until int64
 }
 
-// restoredBackup returns the zero value also if the backup is seen to precede all files, or they cannot be read.
+// restoredBackup finds out whether s was restored from a backup, and how recent the backup can be. It also returns the
+// zero value if the backup is seen to precede all files, or if the files cannot be read.
 func (c *Conn) restoredBackup(ctx context.Context, s *Server) (b restoredBackup, _ error) {
 	if c.positionKind(s) == gtid.KindFile || s.Purged.IsEmpty() && !c.mariaDB() {
 		return b, nil
 	}
+
+	// MySQL counts a backup as purged, but its oldest file does not list the backup among the earlier transactions. On
+	// MariaDB, a binlog that lists nothing can hide a backup too, which only the scan below reveals.
 	files, err := c.listedBinlogs(ctx)
 	if err != nil {
 		return b, err
@@ -35,10 +43,13 @@ func (c *Conn) restoredBackup(ctx context.Context, s *Server) (b restoredBackup,
 	if err != nil || !logged.IsEmpty() && !restored {
 		return b, err
 	}
+
+	// Until the binlog shows better, the backup may reach up to the present.
 	b = restoredBackup{gtids: gtid.Minus(s.Purged, logged), until: time.Now().Unix() - 1}
 	from := b.gtids.Clone()
 	restoredBy := int64(math.MaxInt64)
 	if !logged.IsEmpty() {
+		// The server has purged files of its own, so the restore may have happened before the oldest file that is left.
 		created, err := c.fileCreated(ctx, s, files[0].name)
 		if err != nil {
 			return restoredBackup{}, err
@@ -52,6 +63,10 @@ func (c *Conn) restoredBackup(ctx context.Context, s *Server) (b restoredBackup,
 	if b.continuedIn(from) {
 		return restoredBackup{}, nil
 	}
+
+	// Look at the first transaction of each server in the binlog, until one of them continues the backup. An application's
+	// write is weaker evidence, because a new server may get a heartbeat or a trial row before its backup. So it sets the
+	// time, but the scan continues for up to setupBytes.
 	unseen := newestBySequence(gtid.Minus(s.Executed, from))
 	bytesRead, wrote := 0, false
 	_, err = c.scanAfter(ctx, s, from, func(at scanPoint) bool {
@@ -68,6 +83,7 @@ func (c *Conn) restoredBackup(ctx context.Context, s *Server) (b restoredBackup,
 		bytesRead += int(at.event.Size)
 		return follows || (wrote || !restored) && (len(unseen) == 0 || bytesRead > setupBytes)
 	})
+
 	if !restored && (err == nil || errors.Is(err, errPositionNotLogged)) || errors.As(err, new(*SourceError)) {
 		return restoredBackup{}, nil
 	}
@@ -75,8 +91,9 @@ func (c *Conn) restoredBackup(ctx context.Context, s *Server) (b restoredBackup,
 	return b, err
 }
 
-// restoredBy returns a second by which a server had its backup. Its oldest file, begun at created, follows logged
-// transactions, after which 5.7 accepts no backup. Later versions note when gtid_purged was set since their start.
+// restoredBy returns a second by which a server had its backup, or math.MaxInt64 if that is unknown. created is the
+// time of the server's oldest file, which follows logged transactions. MySQL 5.7 accepts no backup after it has logged
+// any. Later versions record when gtid_purged was set, unless that was before their last start.
 func (c *Conn) restoredBy(ctx context.Context, created uint32) int64 {
 	if mysqlsession.IsMySQL57(c.GetServerVersion()) {
 		return int64(created)
@@ -140,6 +157,7 @@ func (b restoredBackup) completeAfter(head *fileHead) time.Time {
 	return time.Unix(last, 0)
 }
 
+// precedes reports whether there is a backup, and reading from the head would leave out its transactions.
 func (b restoredBackup) precedes(head *fileHead) bool {
 	return b.gtids != nil && head.position.ContainsSet(b.gtids)
 }

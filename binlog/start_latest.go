@@ -29,21 +29,25 @@ const (
 	queryTimeout = mysqlconn.DefaultTimeout
 )
 
-// startFinder finds a first position, chiefly that of a start at latest.
+// startFinder finds the position for FirstPosition. This file has the hardest case, which is a start at latest.
 //
-// gtid_executed contains the PREPAREs of pending XA branches. A reader that started there would see an XA COMMIT
+// gtid_executed contains the PREPAREs of pending XA branches. A Reader that started there would see an XA COMMIT
 // without having read its rows. So the position is taken at a moment when no branch is prepared. Failing that, the
 // binlog is read from some gtid_executed until every branch prepared before it has ended, and the position omits the
 // PREPAREs that are pending then.
+//
+// For example, gtid_executed is A:1-10 while branch x is prepared. The binlog then has the PREPARE of y in A:11, and
+// the XA COMMIT of x in A:12. The position is A:1-10:12, so the Reader gets the rows of y.
 type startFinder struct {
 	opts     StartOptions
-	login    Login
+	login    Login     // of the server being tried
 	deadline time.Time // of the wait for branches; zero until it starts
 }
 
 // errNoXARecover means that the account may not list prepared branches.
 var errNoXARecover = errors.New("XA RECOVER needs the privilege XA_RECOVER_ADMIN")
 
+// latestPosition returns the end of the binlog, without the PREPAREs of the XA branches that are still pending.
 func (f *startFinder) latestPosition(ctx context.Context, c *Conn, s *Server) (*gtid.Set, error) {
 	set, quiet, err := quietMoment(ctx, c)
 	switch {
@@ -54,6 +58,8 @@ func (f *startFinder) latestPosition(ctx context.Context, c *Conn, s *Server) (*
 	case err != nil || quiet:
 		return set, err
 	}
+
+	// The deadline is set once, so that a retry on this or another server does not wait again.
 	if f.deadline.IsZero() {
 		f.deadline = time.Now().Add(f.opts.XAWait)
 	}
@@ -91,8 +97,8 @@ func quietMoment(ctx context.Context, c *Conn) (set *gtid.Set, quiet bool, err e
 	return first, false, nil
 }
 
-// awaitOldBranches reads the binlog after set until all branches prepared in set have ended or the deadline passes. It
-// adds what it read to set, except the PREPAREs that are pending then, and returns set.
+// awaitOldBranches reads the binlog after set until all branches that were prepared in set have ended, or the deadline
+// passes. It adds what it has read to set, except the PREPAREs that are pending then, and returns set.
 func (f *startFinder) awaitOldBranches(ctx context.Context, c *Conn, s *Server, set *gtid.Set) (*gtid.Set, error) {
 	o := scanOptions(f.login, set)
 	o.Name = f.opts.Name + " first position"
@@ -102,6 +108,7 @@ func (f *startFinder) awaitOldBranches(ctx context.Context, c *Conn, s *Server, 
 		return nil, err
 	}
 	defer r.Close()
+
 	r.xa.touched = map[event.XABranch]struct{}{}
 	for poll := 0; ; poll++ {
 		listed, err := preparedBranches(ctx, c)
@@ -111,7 +118,9 @@ func (f *startFinder) awaitOldBranches(ctx context.Context, c *Conn, s *Server, 
 		if err := f.readToEnd(ctx, c, r, s, set); err != nil {
 			return nil, err
 		}
-		// Each listed branch was prepared either in what has now been read, or before it.
+
+		// The branches were listed before the binlog was read to its end. So a listed branch that the scan has neither seen
+		// prepared nor ended was prepared before the scan's start, and is still pending.
 		old := slices.DeleteFunc(listed, func(b event.XABranch) bool {
 			_, touched := r.xa.touched[b]
 			return touched
@@ -125,6 +134,7 @@ func (f *startFinder) awaitOldBranches(ctx context.Context, c *Conn, s *Server, 
 		case len(old) == 0:
 			continue
 		}
+
 		if poll == 0 {
 			f.opts.Logger.Info("waiting for XA branches that are prepared",
 				"branches", len(old), "limit", time.Until(f.deadline).Round(time.Millisecond))
@@ -135,7 +145,7 @@ func (f *startFinder) awaitOldBranches(ctx context.Context, c *Conn, s *Server, 
 	}
 }
 
-// readToEnd reads everything executed so far, and adds the ranges of each step to set.
+// readToEnd reads everything that the server has executed so far, and adds the ranges of each result of Next to set.
 func (f *startFinder) readToEnd(ctx context.Context, c *Conn, r scanner, s *Server, set *gtid.Set) error {
 	executed, err := c.Executed(ctx, queryTimeout)
 	if err != nil {
@@ -172,6 +182,7 @@ func (f *startFinder) warnOfOldBranches(c *Conn, branches []event.XABranch) {
 
 const codeXARecover = 1401 // ER_XAER_RMERR, which XA RECOVER returns for a missing privilege, followed by 1227
 
+// recoverSQL returns the statement that lists prepared branches. MariaDB has no CONVERT XID, which prints names in hex.
 func recoverSQL(mariaDB bool) string {
 	if mariaDB {
 		return "XA RECOVER"
@@ -227,10 +238,10 @@ func parseRecovered(row []string) (event.XABranch, error) {
 
 const (
 	visiblePause = 10 * time.Millisecond
-	// commitRounds is how often MySQL must be seen finishing commits before all that were under way count as finished.
-	// It commits in binlog order, and a group waits in at most two queues.
+	// commitRounds is how often MySQL's count of ongoing commits must fall before all commits that were under way at first
+	// count as finished. MySQL commits in binlog order, and a commit group waits in at most two queues.
 	commitRounds = 10
-	// pollsPerLook spaces the looks into MariaDB's binlog. Nearly every wait ends before the first.
+	// pollsPerLook is the number of polls between two calls of onlyCheckpoints. Nearly every wait ends before the first.
 	pollsPerLook = 100
 )
 
@@ -244,6 +255,7 @@ func (f *startFinder) awaitVisible(ctx context.Context, c *Conn, s *Server) erro
 	if err != nil {
 		return err
 	}
+
 	var owned *gtid.Set
 	for poll, falls, before := 1, 0, uint64(0); ; poll++ {
 		status, err := c.commitStatus(ctx)
@@ -254,6 +266,9 @@ func (f *startFinder) awaitVisible(ctx context.Context, c *Conn, s *Server) erro
 		if err != nil {
 			return err
 		}
+
+		// MySQL lists the commits under way that have a GTID, and the wait is for those of the first poll. Of the others it
+		// shows only a count, which may never reach 0 on a busy server.
 		if owned == nil {
 			owned = committing
 		}
@@ -263,6 +278,8 @@ func (f *startFinder) awaitVisible(ctx context.Context, c *Conn, s *Server) erro
 		}
 		before = ongoing
 		visible := (ongoing == 0 || falls >= commitRounds) && gtid.Intersect(owned, committing).IsEmpty()
+
+		// MariaDB reports the offset up to which its binlog is committed.
 		if c.mariaDB() {
 			n, snapshot := status["binlog_snapshot_file"], status["binlog_snapshot_position"]
 			sameFile := n == binlogNumber(file)
@@ -271,6 +288,7 @@ func (f *startFinder) awaitVisible(ctx context.Context, c *Conn, s *Server) erro
 				visible = c.onlyCheckpoints(ctx, file, snapshot, offset)
 			}
 		}
+
 		if visible {
 			return nil
 		}

@@ -45,7 +45,8 @@ func scanOptions(l Login, from *gtid.Set) Options {
 	}
 }
 
-// newScanner does not connect. o.Name must not be that of a relay, whose dump the scanner would end.
+// newScanner returns a scanner, without connecting. o.Name must not be that of a relay, whose dump the scanner would
+// end.
 func newScanner(o Options, targets scanTargets) (scanner, error) {
 	r, err := newReader(o)
 	if err != nil {
@@ -78,6 +79,8 @@ func (r scanner) scan(ctx context.Context, s *Server, done func(scanPoint) bool)
 	if err := connect(); err != nil {
 		return err
 	}
+
+	// The binlog counts as ended once the scan has everything that the server had executed at the connect.
 	for ev := &r.buf.event; !done(r.point()) && (r.current.open || !r.gtids.seen.ContainsSet(r.dump.server.Executed)); {
 		r.inserted = false
 		if r.dump.archive != nil {
@@ -89,7 +92,9 @@ func (r scanner) scan(ctx context.Context, s *Server, done func(scanPoint) bool)
 		if err == nil {
 			continue
 		}
-		hole := r.dump.archive != nil && errors.Is(err, errPositionNotLogged) // another file may fill it
+
+		// These errors only mean that reading continues in another file. Any other error ends the scan.
+		hole := r.dump.archive != nil && errors.Is(err, errPositionNotLogged) // another archived file may fill it
 		err = r.classifyRead(err)
 		if hole || errors.Is(err, errTornFile) || errors.Is(err, errArchiveEnded) {
 			r.disconnect(err)

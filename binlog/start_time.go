@@ -36,7 +36,9 @@ func (c *Conn) Resolve(ctx context.Context, s *Server, typed *gtid.Set) (*gtid.S
 	return position, nil
 }
 
-// addPredecessors adds what precedes id in its domain, for the servers that the position does not name.
+// addPredecessors adds the transactions that precede id in its MariaDB domain, for the servers that the position does
+// not name. For example, an operator types 0-2-150 after a failover from server 1 at 0-1-100. The position then needs
+// server 1's transactions too, or the Reader would take them for unread.
 func (c *Conn) addPredecessors(ctx context.Context, s *Server, position *gtid.Set, id gtid.GTID) error {
 	unnamed := new(gtid.Set)
 	for g := range s.Executed.Ranges() {
@@ -47,6 +49,8 @@ func (c *Conn) addPredecessors(ctx context.Context, s *Server, position *gtid.Se
 	if unnamed.IsEmpty() || !s.Executed.Contains(id) {
 		return nil
 	}
+
+	// Outside gtid_strict_mode, the numbers need not follow the order of the binlog. So the file of id is read up to id.
 	file, kept, err := c.newestFileWhere(ctx, func(file string) (bool, error) {
 		before, err := c.previousGTIDs(ctx, file)
 		return err == nil && !before.Contains(id), err
@@ -58,6 +62,8 @@ func (c *Conn) addPredecessors(ctx context.Context, s *Server, position *gtid.Se
 	if err != nil {
 		return err
 	}
+
+	// The scan counts everything that is purged as read, so a higher number precedes id only if the binlog shows that.
 	for g := range gtid.Intersect(before, unnamed).Ranges() {
 		if g.Last < id.Number || kept && !s.Purged.Contains(gtid.GTID{UUID: g.UUID, Number: g.Last}) {
 			position.AddRange(g)
@@ -137,17 +143,21 @@ func (c *Conn) seek(
 	return position, nil
 }
 
-// headReaching is headBefore, but returns a *SourceError if a transaction before that head may have committed since t.
+// headReaching is headBefore for a start that must miss nothing since t. It returns a *SourceError if a transaction
+// from before the head may have committed at t or later: one that is purged, came with a backup, or has no GTID.
 func (c *Conn) headReaching(ctx context.Context, s *Server, t time.Time) (*fileHead, error) {
 	backup, err := c.restoredBackup(ctx, s)
 	if err != nil {
 		return nil, err
 	}
+
 	for before := t; ; {
 		head, err := c.headBefore(ctx, s, before)
 		if err != nil {
 			return nil, err
 		}
+
+		// The head is early enough if nothing precedes it, or if all that precedes it committed before t.
 		complete, reach := backup.completeAfter(head), "reaches back"
 		anonymous := int64(head.anonymousUntil) >= t.Unix()
 		if anonymous {
@@ -155,6 +165,8 @@ func (c *Conn) headReaching(ctx context.Context, s *Server, t time.Time) (*fileH
 		} else if head.first && !backup.precedes(head) || complete.Unix() < t.Unix() {
 			return head, nil
 		}
+
+		// An earlier file does not help if it has no GTIDs, or if this one is already the oldest.
 		if anonymous || !head.begunBefore(before) {
 			return nil, &SourceError{
 				Reason: ReasonPurged, Retry: true,
@@ -179,12 +191,16 @@ func (c *Conn) headBefore(ctx context.Context, s *Server, t time.Time) (*fileHea
 	if err != nil {
 		return nil, err
 	}
+
+	// If all of the server's files are too new, the archive may have an older one. A position of file offsets always has
+	// purged bytes, because its numbers begin before binlog.000001, so there the file's number decides.
 	purged := !s.Purged.IsEmpty() && (s.Purged.Kind() != gtid.KindFile || binlogNumber(file) > 1)
 	if !kept && purged {
 		if head, err := c.archiveStartAt(ctx, s, t); head != nil || err != nil {
 			return head, err
 		}
 	}
+
 	position, err := c.positionBefore(ctx, c.positionKind(s), file)
 	if err != nil {
 		return nil, err
@@ -217,8 +233,8 @@ func (c *Conn) OldestBinlogTime(ctx context.Context, s *Server) (time.Time, erro
 	return backup.completeAfter(head), err
 }
 
-// newestFileWhere returns the newest binlog file that is early enough. If none is, it returns the oldest, which it has
-// then examined last.
+// newestFileWhere returns the newest binlog file for which early is true, by a binary search. early must be true up to
+// some file, and false after it. If early is true for no file, the result is the oldest, which was then examined last.
 func (c *Conn) newestFileWhere(ctx context.Context, early func(string) (bool, error)) (_ string, found bool, _ error) {
 	files, err := c.listedBinlogs(ctx)
 	if err != nil {
@@ -267,6 +283,9 @@ func (c *Conn) scanAfter(ctx context.Context, s *Server, from *gtid.Set, done fu
 	if err := r.scan(ctx, s, done); err != nil {
 		return nil, err
 	}
+
+	// A Reader would continue past an unverified archived file with a possible loss. A search cannot record one, so it
+	// fails.
 	if l := r.archive.unverifiedLossBefore(r.gtids.seen); l != nil {
 		return nil, &SourceError{
 			Reason: ReasonPurged, Retry: true, Detail: l.Detail,
@@ -285,17 +304,22 @@ const rewindSlack = time.Hour
 // is read again, so it precedes the first one that committed at t or later by any clock: that of its first server,
 // that of s, or this host's. It usually reads an hour of the binlog and two more files.
 func (c *Conn) PositionBefore(ctx context.Context, s *Server, t time.Time) (*gtid.Set, error) {
+	// t is by this host's clock. If the server's clock is behind, its commit times are too, so t moves back by as much.
 	asked := time.Now()
 	c.ReadClock(ctx, s)
 	if s.clock != 0 {
 		t = t.Add(min(time.UnixMicro(s.clock).Sub(asked), 0))
 	}
+
 	position, err := c.seek(ctx, s, t, rewindSlack, func(at scanPoint) bool {
 		return at.open && committedSince(max(at.commitMicros, at.immediateMicros), t)
 	})
 	if err != nil || !position.ContainsSet(s.Purged) {
 		return position, err
 	}
+
+	// If even the oldest file was begun at t or later, the server has logged all its transactions since t, whatever their
+	// commit times say. The rewind then starts at the head of that file.
 	oldest, kept, err := c.newestFileWhere(ctx, func(file string) (bool, error) {
 		created, err := c.fileCreated(ctx, s, file)
 		return int64(created) < t.Unix(), err
@@ -303,5 +327,5 @@ func (c *Conn) PositionBefore(ctx context.Context, s *Server, t time.Time) (*gti
 	if err != nil || kept {
 		return position, err
 	}
-	return c.scanFrom(ctx, s, oldest, func(scanPoint) bool { return true }) // it logged all of them since t
+	return c.scanFrom(ctx, s, oldest, func(scanPoint) bool { return true })
 }

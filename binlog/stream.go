@@ -12,22 +12,30 @@ import (
 	"outbox-relay/internal/support/quote"
 )
 
-// readEvents handles events until there is a step to return.
+// readEvents handles the events of the dump until there is a result for Next to return, or the connection ends.
 func (r *Reader) readEvents() (*Transaction, error) {
 	if r.dump.archive != nil {
 		return r.readArchive()
 	}
+
 	for {
+		// Columns are looked up as soon as DDL has made them unknown, because later DDL can make that impossible.
 		if r.columns.lookupDue && !r.current.open {
 			r.columns.lookUpDue()
 		}
+
+		// Report once that the connection has caught up. On an idle server, the caller would otherwise wait for a heartbeat.
 		if !r.current.open && !r.dump.announcedCaughtUp && r.caughtUp() {
-			r.dump.announcedCaughtUp = true // without waiting for a heartbeat of an idle server
+			r.dump.announcedCaughtUp = true
 			return r.emitPending(), nil
 		}
+
+		// Transactions without watched rows are collected while more events are buffered, and returned before a read that may
+		// block.
 		if !r.current.open && r.pending.due() && (r.pending.count >= maxPending || !r.dump.packets.Ready()) {
 			return r.emitPending(), nil
 		}
+
 		ev := &r.buf.event
 		if err := r.dump.packets.Next(ev); err != nil {
 			return nil, err
@@ -43,8 +51,9 @@ func (r *Reader) readEvents() (*Transaction, error) {
 	}
 }
 
-// unlessDamaged returns the error that an event caused, unless that is a halt for a large event whose checksum turns
-// out to be wrong. Such an event is read again.
+// unlessDamaged returns the error that an event caused. A large event is handled before its checksum has arrived, so a
+// halt may be due to damaged bytes. If the rest of the event shows that, the damage is returned, and the event is read
+// again.
 func (r *Reader) unlessDamaged(err error) error {
 	if _, halts := errors.AsType[*SourceError](err); halts && r.dump.packets.Unfinished() != nil {
 		return cmp.Or(r.dump.packets.Unfinished().Skip(), err)
@@ -52,12 +61,20 @@ func (r *Reader) unlessDamaged(err error) error {
 	return err
 }
 
-// handle processes one event of the stream or of a payload. It returns a step for a heartbeat, and for the end of a
-// transaction with rows.
+// handle processes one event of the dump or of a compressed transaction. It returns a result for Next at the end of a
+// transaction with watched rows, and usually for a heartbeat. An outbox INSERT typically arrives as five events:
+//
+//	GTID        opens r.current
+//	QUERY       BEGIN
+//	TABLE_MAP   names the table, and so decides whether its rows are kept
+//	WRITE_ROWS  is copied to r.current.rows without being decoded
+//	XID         commits
 func (r *Reader) handle(ev *wire.Event) (*Transaction, error) {
 	if r.current.resent && ev.Type != event.TypeRotate && ev.Type != event.TypeFormatDescription {
 		return nil, r.skipResentEvent(ev)
 	}
+
+	// These events can be larger than the read buffer. They are then streamed through ev.Big, and have no Body.
 	switch ev.Type {
 	case event.TypeTableMap:
 		return nil, r.handleTableMap(ev)
@@ -81,6 +98,8 @@ func (r *Reader) handle(ev *wire.Event) (*Transaction, error) {
 	case event.TypeQuery, event.TypeExecuteLoadQuery:
 		return r.handleQuery(ev)
 	}
+
+	// A server never writes a large event of the types below, so their handlers can rely on Body.
 	if ev.Big != nil {
 		return nil, r.handleBigEvent(ev)
 	}
@@ -114,6 +133,8 @@ func (r *Reader) handleBigEvent(ev *wire.Event) error {
 	return r.unknownUnlessIgnorable(ev)
 }
 
+// unknownUnlessIgnorable halts at an event of an unknown type, which could contain rows, unless the server has flagged
+// the event as safe to ignore.
 func (r *Reader) unknownUnlessIgnorable(ev *wire.Event) error {
 	if err := ev.Skip(); err != nil { // verify the checksum first, so that a damaged type is not reported as unknown
 		return err
@@ -143,6 +164,7 @@ func (r *Reader) halt(reason Reason, detail, hint string) error {
 	return &SourceError{Reason: reason, GTID: r.openGTID(), Detail: detail, Hint: hint}
 }
 
+// requireTx returns a halt if an event of type t has arrived outside a transaction.
 func (r *Reader) requireTx(t event.Type) error {
 	if !r.current.open {
 		return r.unexpectedEvent("%s outside a transaction", t)
@@ -150,17 +172,20 @@ func (r *Reader) requireTx(t event.Type) error {
 	return nil
 }
 
+// handleRotate follows the dump into another file. A real ROTATE is the last event of a file. An artificial one is in
+// no file: the server sends it to announce the file that the dump enters.
 func (r *Reader) handleRotate(ev *wire.Event) error {
 	rot, err := event.ParseRotate(ev.Body)
 	if err != nil {
 		return fmt.Errorf("%w: %w", wire.ErrCorrupt, err)
 	}
+
 	if ev.Flags&event.FlagArtificial != 0 {
 		r.reportUnlistedFiles(string(rot.File))
 		if r.current.open && r.noteTornFile() {
 			return errTornFile
 		}
-		r.current.drop() // a group that was cut off in the previous file is resent from its start
+		r.current.drop() // a transaction that was cut off in the previous file is resent from its start
 		if err := r.checkFirstFile(string(rot.File)); err != nil {
 			return err
 		}
@@ -181,6 +206,7 @@ func (r *Reader) handleFormatDescription(ev *wire.Event) error {
 	return r.flavor.otherEvent(ev)
 }
 
+// handleHeartbeat returns a result between transactions, so that the caller learns that an idle server is still there.
 func (r *Reader) handleHeartbeat(ev *wire.Event) (*Transaction, error) {
 	if ev.Type == event.TypeHeartbeatV2 {
 		hb, err := event.ParseHeartbeat(ev.Header, ev.Body)
@@ -192,6 +218,7 @@ func (r *Reader) handleHeartbeat(ev *wire.Event) (*Transaction, error) {
 		}
 		r.dump.pos = hb.Position
 	}
+
 	r.noteStreaming()
 	if r.current.open {
 		return nil, nil
@@ -199,21 +226,26 @@ func (r *Reader) handleHeartbeat(ev *wire.Event) (*Transaction, error) {
 	if r.reachedTarget() { // before that, the transaction that failed is still to come
 		r.clearFailures()
 	}
+
 	before := r.dump.lastHeartbeat
 	if err := r.unsent(); err != nil {
 		return nil, err
 	}
-	if r.retry.spool != nil { // a step would end the halt
+
+	// The caller would take any result as the end of the halt for the spool's disk.
+	if r.retry.spool != nil {
 		return nil, nil
 	}
-	// The server also sends a heartbeat for the transactions that it skips. The sample follows that one.
+	// The server also sends a heartbeat for the transactions that it skips at the start of a dump. The resent sample
+	// follows that heartbeat, and must be verified before the Reader reports that it has caught up.
 	if r.gtids.sample.Micros != 0 && !r.gtids.resending && r.dump.lastHeartbeat != before {
 		return nil, nil
 	}
 	return r.emitPending(), nil
 }
 
-// incidentHalt returns the halt for an INCIDENT. A skip names its transaction, or else its coordinates.
+// incidentHalt returns the halt for an INCIDENT, with which a server reports that changes are missing from its binlog.
+// The operator skips it by id, which is its transaction, or by the coordinates in at if it has no transaction.
 func (r *Reader) incidentHalt(body []byte, id, at string) error {
 	inc, err := event.ParseIncident(body)
 	if err != nil {
@@ -226,6 +258,8 @@ func (r *Reader) incidentHalt(body []byte, id, at string) error {
 	}
 }
 
+// commit ends the open transaction and adds it to the position. It returns the result for Next if there are rows.
+// Otherwise it returns nil, and the transaction waits in r.pending. A rollback ends here too, because its GTID is used.
 func (r *Reader) commit(rows *rowbuf.Log) *Transaction {
 	g := &r.current
 	r.gtids.seen.Add(g.gtid)
@@ -236,6 +270,7 @@ func (r *Reader) commit(rows *rowbuf.Log) *Transaction {
 	if g.updates != nil {
 		r.takeUpdates().Commit(g.gtid)
 	}
+
 	r.endTx()
 	if rows.Len() == 0 {
 		return nil
@@ -243,20 +278,21 @@ func (r *Reader) commit(rows *rowbuf.Log) *Transaction {
 	return r.emitRows(rows)
 }
 
-// addExtraNumbers adds the other numbers of a wide group to the Reader's position, and returns them.
+// addExtraNumbers adds flavor.extraNumbers to the Reader's position, and returns them.
 func (r *Reader) addExtraNumbers() gtid.Range {
 	rest := r.flavor.extraNumbers()
 	r.gtids.seen.AddRange(rest)
 	return rest
 }
 
-// endTx closes the group and counts it for the next step.
+// endTx counts the open transaction for the next result, makes it the sample (see Place), and closes it.
 func (r *Reader) endTx() {
 	r.pending.count++
 	if r.current.wroteOwn && !r.current.wroteOthers {
 		r.pending.own++
 	}
 	r.pending.micros = r.current.commitMicros
+
 	r.gtids.location.Last, r.gtids.location.Micros = r.current.gtid, r.current.commitMicros
 	if !r.current.originalTime { // replicas disagree on the time, so it cannot reveal a reused GTID
 		r.gtids.location.Last, r.gtids.location.Micros = gtid.GTID{}, 0
@@ -264,7 +300,8 @@ func (r *Reader) endTx() {
 	r.closeTx()
 }
 
-// closeTx ends a completely read group. A new connection continues after it.
+// closeTx ends a transaction that was read in full, so that a new connection continues after it. That is progress, so
+// the counts of failures start again.
 func (r *Reader) closeTx() {
 	r.current.open = false
 	r.noteCoordinates()
@@ -280,14 +317,14 @@ func (r *Reader) noteCoordinates() {
 	place.Server, place.File, place.Position = r.dump.server.UUID, r.dump.file, r.dump.pos
 }
 
-// emitPending returns the pending transactions as a step without rows.
+// emitPending returns the pending transactions as a result without rows.
 func (r *Reader) emitPending() *Transaction {
 	t := r.takePending()
 	r.rowless.extend(t)
 	return t
 }
 
-// takePending turns the pending transactions into the next step.
+// takePending moves the pending transactions into r.result, and clears what is left of the previous result's rows.
 func (r *Reader) takePending() *Transaction {
 	t := &r.result
 	r.pending.moveTo(t)
@@ -312,6 +349,7 @@ func (r *Reader) flushMetrics() {
 	r.pending.uncounted = 0
 }
 
+// emitRows returns the pending transactions as a result, with the rows of the one that has just committed.
 func (r *Reader) emitRows(rows *rowbuf.Log) *Transaction {
 	t := r.takePending()
 	r.rowless.reset()

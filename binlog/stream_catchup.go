@@ -14,7 +14,7 @@ type CatchUp struct {
 	Table TableName
 	// Passed are the transactions that are read again. The Reader skips the rows and the DDL of other tables in them.
 	Passed *gtid.Set
-	// Unread are those of Passed in which it reads Table.
+	// Unread is the part of Passed in which the Reader reads the rows and the DDL of Table.
 	Unread *gtid.Set
 }
 

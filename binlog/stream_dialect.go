@@ -29,12 +29,14 @@ func (d *dialect) modeOf(q event.Query) sqltoken.Mode {
 	return sqltoken.Mode(q.SQLMode())
 }
 
-// conversionOf returns the conversion for a table map of MariaDB.
+// conversionOf returns how to turn the rows of a MariaDB table map into what SELECT shows. MariaDB logs hidden columns,
+// compressed values, and some types in a binary form.
 func (r *Reader) conversionOf(t *event.Table) (*rowbuf.Conversion, error) {
 	d := &r.watched.dialect
 	if c := d.conversions[t]; c != nil {
 		return c, nil
 	}
+
 	selected := uncompressed(t)
 	c := &rowbuf.Conversion{Logged: t, Selected: selected}
 	for i, col := range t.Columns {
@@ -46,6 +48,7 @@ func (r *Reader) conversionOf(t *event.Table) (*rowbuf.Conversion, error) {
 		}
 		c.Needed = c.Needed || col.Compressed
 	}
+
 	c.Layout = ddl.LayoutOf(selected.Columns)
 	if ddl.NeedsLayout(t) {
 		layout, err := r.columns.layoutOf(selected)
@@ -66,6 +69,7 @@ func (r *Reader) conversionOf(t *event.Table) (*rowbuf.Conversion, error) {
 	selected.HasNames = true
 	selected.HasSigns = true
 	c.Needed = c.Needed || len(selected.Columns) != len(t.Columns)
+
 	if d.conversions == nil || len(d.conversions) >= 2*maxMatched {
 		d.conversions = map[*event.Table]*rowbuf.Conversion{}
 	}

@@ -12,7 +12,8 @@ import (
 // innerBuffer is the size of the largest event of a payload that is buffered. Larger ones are streamed.
 const innerBuffer = 64 << 10
 
-// handlePayload handles a TRANSACTION_PAYLOAD, which holds a group's events. The last one ends the group as usual.
+// handlePayload handles a TRANSACTION_PAYLOAD, which holds the compressed events that follow a transaction's GTID
+// event. The last of them ends the transaction as usual.
 func (r *Reader) handlePayload(ev *wire.Event) (*Transaction, error) {
 	if err := r.requireTx(ev.Type); err != nil {
 		return nil, err
@@ -33,7 +34,7 @@ func (r *Reader) handlePayload(ev *wire.Event) (*Transaction, error) {
 }
 
 // handleInnerEvents handles the events of a payload. It reads the rest of the payload and verifies its checksum before
-// the last event ends the group: that cannot be undone if the connection then fails or the bytes prove damaged.
+// the last event ends the transaction, which cannot be undone if the connection then fails or the bytes prove damaged.
 func (r *Reader) handleInnerEvents(in io.Reader, payload *wire.Event) (*Transaction, error) {
 	for {
 		ev, err := r.buf.inflate.Next(in)
@@ -43,6 +44,7 @@ func (r *Reader) handleInnerEvents(in io.Reader, payload *wire.Event) (*Transact
 		if err != nil {
 			return nil, err
 		}
+
 		last := false
 		if mayEndTx(&ev) {
 			if last, err = r.buf.inflate.AtEnd(in); err != nil {
@@ -54,6 +56,8 @@ func (r *Reader) handleInnerEvents(in io.Reader, payload *wire.Event) (*Transact
 				return nil, err
 			}
 		}
+
+		// A payload holds exactly one transaction, which must end at its last event, and holds no other payload.
 		if ev.Type == event.TypeTransactionPayload {
 			return nil, r.haltInPayload(ev.Type)
 		}
@@ -78,7 +82,7 @@ func (r *Reader) haltInPayload(t event.Type) error {
 	}
 }
 
-// mayEndTx reports whether the event can end a group. Such events are never large.
+// mayEndTx reports whether the event can end a transaction. Such events are never large.
 func mayEndTx(ev *wire.Event) bool {
 	return ev.Big == nil && (ev.Type == event.TypeXID || ev.Type == event.TypeXAPrepare || ev.Type == event.TypeQuery)
 }

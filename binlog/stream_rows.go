@@ -12,10 +12,13 @@ import (
 	"outbox-relay/binlog/internal/wire"
 )
 
+// handleTableMap records which table an id stands for in the row events of the current statement. The server logs a
+// TABLE_MAP for every table that a statement writes, so an unwatched table must be cheap: only its name is parsed.
 func (r *Reader) handleTableMap(ev *wire.Event) error {
 	if err := r.requireTx(ev.Type); err != nil {
 		return err
 	}
+
 	body := ev.Body
 	if ev.Big != nil {
 		body = make([]byte, min(tableNameEnd, ev.Big.Len()))
@@ -27,7 +30,10 @@ func (r *Reader) handleTableMap(ev *wire.Event) error {
 	if err != nil {
 		return fmt.Errorf("%w: %w", wire.ErrCorrupt, err)
 	}
+
+	// The flag accumulates over the tables of one statement. Byte 7 is the high byte of the event's flags.
 	r.current.triggers = body[7]&tableHasTriggers != 0 || r.current.triggers && len(r.current.maps) > 0
+
 	m := tableMap{id: id}
 	var found *watchedTable
 	if !r.own.empty() && r.own.find(schema, table) != nil {
@@ -44,9 +50,11 @@ func (r *Reader) handleTableMap(ev *wire.Event) error {
 			m.retired = r.retired(schema, table)
 			r.current.changedNonOutbox = r.current.changedNonOutbox || !r.isOtherOutbox(schema, table)
 		} else if r.catchUps != nil && r.readBefore(found.name) {
+			// An earlier Reader has published these rows; see CatchUp.
 			found = nil
 		}
 	}
+
 	if found != nil && ev.Big != nil {
 		if body, err = readRest(body, ev.Big); err != nil {
 			return err
@@ -79,10 +87,12 @@ func readRest(head []byte, b wire.BigBody) ([]byte, error) {
 	return append(head, rest...), err
 }
 
+// handleRows finds the table of a row event, runs the checks that an insert needs, and passes the event to keepRows.
 func (r *Reader) handleRows(ev *wire.Event) error {
 	if err := r.requireTx(ev.Type); err != nil {
 		return err
 	}
+
 	bigHead := r.buf.rowsHead[:] // on the stack it would escape with each row event
 	head := ev.Body
 	if ev.Big != nil {
@@ -95,19 +105,26 @@ func (r *Reader) handleRows(ev *wire.Event) error {
 	if err != nil {
 		return fmt.Errorf("%w: %w", wire.ErrCorrupt, err)
 	}
+
+	// Without its table map, nothing shows that the event has no outbox rows, so it cannot be skipped.
 	table, known := r.current.table(id)
 	if !known && id != event.DummyTableID {
 		return r.unexpectedEvent("%s for table id %d without a table map", ev.Type, id)
 	}
-	if r.isScanner && table != nil { // a search keeps no rows
+	if r.isScanner && table != nil { // a scanner keeps no rows
 		r.inserted = r.inserted || ev.Inserts()
 		table = nil
 	}
+
+	// The names must be found now, because the tracked layout is that of this point in the binlog. On MariaDB,
+	// conversionOf finds them.
 	if table != nil && !table.HasNames && !table.MariaDB && (ev.Inserts() || r.opts.Deletes) {
 		if err := r.columns.fillNames(table); err != nil {
 			return err
 		}
 	}
+
+	// An insert into an unwatched table may still be an outbox row, of a rule that is misspelled or was removed.
 	if len(r.current.variants) > 0 && ev.Inserts() {
 		if err := r.checkCase(id); err != nil {
 			return err
@@ -116,6 +133,7 @@ func (r *Reader) handleRows(ev *wire.Event) error {
 	if len(r.opts.Retired) > 0 && ev.Inserts() {
 		r.noteRetired(id)
 	}
+
 	err = r.keepRows(ev, table, bigHead)
 	if flags&event.RowsStatementEnd != 0 {
 		r.current.endStatement()
@@ -142,12 +160,14 @@ func (r *Reader) handleFragment(ev *wire.Event) error {
 		"raise binlog_row_event_fragment_threshold above the size of the largest row; "+hintInsertAgain)
 }
 
-// keepRows logs an insert into a watched table and skips any other row event. bigHead is the part of a large event that
-// was already read.
+// keepRows copies an insert into a watched table to the transaction's log, and also a delete under Options.Deletes. It
+// skips any other row event. table is nil if it is unwatched. bigHead is the part of a large event that was already
+// read.
 func (r *Reader) keepRows(ev *wire.Event, table *event.Table, bigHead []byte) error {
 	if table == nil {
 		return ev.Skip()
 	}
+
 	switch ev.Type {
 	case event.TypeWriteRows, event.TypeWriteRowsV1:
 	case event.TypeWriteRowsCompressed:
@@ -174,12 +194,14 @@ func (r *Reader) keepRows(ev *wire.Event, table *event.Table, bigHead []byte) er
 		r.updates++
 		return r.watchUpdate(ev, table, bigHead)
 	}
+
 	size := int64(len(ev.Body))
 	body := io.Reader(nil) // the whole body of a streamed event
 	if ev.Big != nil {
 		size = int64(len(bigHead) + ev.Big.Len())
 		body = io.MultiReader(bytes.NewReader(bigHead), ev.Big)
 	}
+
 	log := r.current.rows
 	var err error
 	var c *rowbuf.Conversion
@@ -189,10 +211,12 @@ func (r *Reader) keepRows(ev *wire.Event, table *event.Table, bigHead []byte) er
 		}
 		table = c.Selected
 	}
+
 	switch {
 	case c != nil && c.Needed:
 		err = r.convertRows(c, ev, body, size)
 	case size > r.opts.RowLimit:
+		// A single row may exceed the limit, and only splitting the event shows which one.
 		if body == nil {
 			body = bytes.NewReader(ev.Body)
 		}

@@ -12,7 +12,8 @@ import (
 	"outbox-relay/internal/support/spool"
 )
 
-// spoolRetryInterval is how often a transaction is read again while the disk shows no more room. A quota does not show.
+// spoolRetryInterval is how often a transaction is read again although the disk shows no more room. The cause may be a
+// quota, which does not show in the free space.
 const spoolRetryInterval = time.Minute
 
 // spoolFailure is a halt for the spool's disk. Each retry makes the server send the transaction again, so the Reader
@@ -20,7 +21,7 @@ const spoolRetryInterval = time.Minute
 type spoolFailure struct {
 	halt *SourceError
 	at   time.Time
-	room int64 // without the transaction
+	room int64 // free bytes on the disk after the transaction's file was closed
 }
 
 // spoolDiskHalt returns the halt for a rowbuf.ErrSpoolDisk.

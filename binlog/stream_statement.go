@@ -23,12 +23,15 @@ const (
 	executeLoadExtra = 13
 )
 
-// handleQuery handles the statements that frame a transaction, and classifies all others.
+// handleQuery handles an SQL statement in the binlog: one that frames a transaction, DDL, or a write in statement
+// format.
 func (r *Reader) handleQuery(ev *wire.Event) (*Transaction, error) {
+	// Nearly every transaction has a BEGIN, so that is recognized without parsing the event.
 	if r.current.open && ev.Type == event.TypeQuery && event.IsBegin(ev.Body) {
 		r.current.begun = true
 		return nil, nil
 	}
+
 	q, err := r.parseQuery(ev)
 	if err != nil {
 		return nil, err
@@ -36,6 +39,7 @@ func (r *Reader) handleQuery(ev *wire.Event) (*Transaction, error) {
 	if err := r.requireTx(ev.Type); err != nil {
 		return nil, err
 	}
+
 	g := &r.current
 	kind := event.Classify(q.Text)
 	if kind == event.StatementCreateTransaction && !g.begun {
@@ -66,9 +70,12 @@ func (r *Reader) handleQuery(ev *wire.Event) (*Transaction, error) {
 	case event.StatementXA:
 		return r.handleXAStatement(q.Text)
 	}
+
 	g.wroteOthers = true
 	g.changedNonOutbox = true // the binlog does not show which tables a statement has changed
 	st, whole := r.statementOf(q), ev.Big == nil
+
+	// A statement outside BEGIN, such as DDL, is a transaction of its own.
 	if !g.begun {
 		r.tableChecks.schemaChanged()
 		if st.CreatesWithRows() {
@@ -78,8 +85,9 @@ func (r *Reader) handleQuery(ev *wire.Event) (*Transaction, error) {
 		}
 		r.noteTruncate(st)
 		r.columns.applyStatement(ev, q)
-		return r.commit(g.rows), nil // DDL and the like: a group of its own
+		return r.commit(g.rows), nil
 	}
+
 	if whole && st.DefinesTable() { // CREATE TABLE ... SELECT, where it does not end in START TRANSACTION
 		r.tableChecks.schemaChanged()
 		r.columns.applyStatement(ev, q)
@@ -176,6 +184,7 @@ func (r *Reader) checkStatement(q event.Query, whole bool) error {
 	if state == event.SchemasListed && len(schemas) == 0 || r.watched.empty() {
 		return nil
 	}
+
 	st := r.statementOf(q)
 	w := st.Write()
 	// Up to 8.0.22 the server logs a DELETE when it first opens a MEMORY table after a restart. It executes nothing,
@@ -183,6 +192,7 @@ func (r *Reader) checkStatement(q event.Query, whole bool) error {
 	if whole && (st.InsertsNothing() || w.DeletesAll && state == event.SchemasUnknown && !r.watched.dialect.mariaDB) {
 		return nil
 	}
+
 	target := TableName{Schema: w.Schema, Name: w.Table}
 	risk := r.riskOf(st, w, schemas, whole)
 	if risk == "" {
@@ -196,6 +206,7 @@ func (r *Reader) checkStatement(q event.Query, whole bool) error {
 		r.ignoreStatement(target)
 		return nil
 	}
+
 	where := "of an unknown table"
 	if w.Table != "" {
 		where = fmt.Sprintf("of table %q", target)

@@ -12,12 +12,12 @@ import (
 
 // watched is the set of watched tables, with the latest columns of each.
 type watched struct {
-	fold   bool // names are case-insensitive: the server's lower_case_table_names is not 0
-	tables []watchedTable
-	// matched holds the tables seen so far that match patterns, by their names in the binlog.
+	fold     bool // names are case-insensitive: the server's lower_case_table_names is not 0
+	tables   []watchedTable
 	patterns []TableName
-	matched  map[string]*watchedTable
-	key      []byte // scratch space for a key of matched
+	// matched holds the tables seen so far that match patterns, by their names in the binlog.
+	matched map[string]*watchedTable
+	key     []byte // scratch space for a key of matched
 
 	format  event.FormatDescription // of the binlog file being read
 	dialect dialect
@@ -199,7 +199,7 @@ func (r *Reader) retire(table RetiredTable) {
 	}
 }
 
-// retired returns the entry of Options.Retired for an unwatched table, or nil.
+// retired returns the entry of Options.Retired for an unwatched table, or nil. Calling its Passed reports an insert.
 func (r *Reader) retired(schema, table []byte) *RetiredTable {
 	for i := range r.opts.Retired {
 		if t := &r.opts.Retired[i]; t.Name.Matches(schema, table, r.watched.fold) {

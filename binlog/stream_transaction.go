@@ -9,23 +9,24 @@ import (
 	"outbox-relay/binlog/internal/rowbuf"
 )
 
-// currentTx is the transaction being read: everything between a GTID event and the event that ends it.
+// currentTx is the transaction being read: everything from a GTID event to the event that ends it, which MySQL calls an
+// event group. Once the transaction has ended, open is false, and its GTID and time stay until the next one begins.
 type currentTx struct {
 	open                  bool
 	gtid                  gtid.GTID
 	commitMicros          int64
-	originalTime          bool // commitMicros is that of the first server, so it can reveal a reused GTID
-	resent                bool // already read, and resent
-	begun                 bool // BEGIN or XA START was seen
-	ddl                   bool // MariaDB flags it as DDL; with begun it is a CREATE TABLE ... SELECT
-	hasExtra              bool // it adds more than its GTID to the position; see flavor.extraNumbers
-	wroteOwn, wroteOthers bool // it wrote to Options.Own; it wrote to another or an unknown table
-	changedNonOutbox      bool // it changed a table that is not an outbox table; see Transaction.Alone
-	triggers              bool // MariaDB says that a table of the latest statement has triggers
-	maps                  []tableMap
+	originalTime          bool          // commitMicros is from the original server, so it can reveal a reused GTID
+	resent                bool          // it was read before or changes nothing, so its events are skipped
+	begun                 bool          // BEGIN or XA START was seen
+	ddl                   bool          // MariaDB flags it as DDL; with begun it is a CREATE TABLE ... SELECT
+	hasExtra              bool          // it adds more than its GTID to the position; see flavor.extraNumbers
+	wroteOwn, wroteOthers bool          // it wrote to Options.Own; it wrote to another or an unknown table
+	changedNonOutbox      bool          // it changed a table that is not an outbox table; see Transaction.Alone
+	triggers              bool          // MariaDB says that a table of the latest statement has triggers
+	maps                  []tableMap    // of the current statement
 	variants              []caseVariant // among maps
-	rows                  *rowbuf.Log
-	updates               UpdateWatch // nil until it updates a watched table
+	rows                  *rowbuf.Log   // the row events of watched tables, not yet decoded
+	updates               UpdateWatch   // nil until it updates a watched table
 }
 
 // tableMap is one TABLE_MAP of the current statement. table is nil for an unwatched table.
@@ -35,7 +36,7 @@ type tableMap struct {
 	retired *RetiredTable // may be nil
 }
 
-// begin starts a group. It drops any remains of a cut connection, since the server resends the whole group.
+// begin starts a transaction. It drops any remains of a cut connection, since the server resends the whole transaction.
 func (g *currentTx) begin(h *event.GTID, headerSeconds uint32) {
 	g.drop()
 	g.open = true
@@ -53,7 +54,7 @@ func commitTimeOf(h *event.GTID, headerSeconds uint32) int64 {
 	return int64(cmp.Or(h.OriginalCommit, h.ImmediateCommit, uint64(headerSeconds)*1e6))
 }
 
-// drop forgets an unfinished group.
+// drop forgets the transaction's rows and flags.
 func (g *currentTx) drop() {
 	g.rows.Reset()
 	g.updates = nil
@@ -65,7 +66,7 @@ func (g *currentTx) drop() {
 // endStatement forgets the table maps, which are valid for one statement.
 func (g *currentTx) endStatement() { g.maps, g.variants = g.maps[:0], g.variants[:0] }
 
-// table finds the table of a row event.
+// table returns the table of a row event, which is nil if it is unwatched. It returns false if no table map has the id.
 func (g *currentTx) table(id uint64) (*event.Table, bool) {
 	for i := len(g.maps) - 1; i >= 0; i-- {
 		if g.maps[i].id == id {
@@ -82,31 +83,34 @@ type branch struct {
 	rows     *rowbuf.Log  // nil if it has none
 	updates  UpdateWatch  // likewise
 
-	changedNonOutbox bool // as in group; the XA COMMIT is a group of its own, which shows no changes
+	changedNonOutbox bool // as in currentTx; the XA COMMIT is a transaction of its own, which shows no changes
 }
 
-// pendingResult collects the transactions that the Reader has read and not yet returned.
+// pendingResult collects the transactions that the Reader has read and Next has not yet returned.
 type pendingResult struct {
 	ranges    []gtid.Range
 	count     int
 	own       int       // how many of them wrote only to Options.Own
 	micros    int64     // commit time of the last one
 	lost      *gtid.Set // becomes Transaction.Lost
-	uncounted int       // complete groups not yet added to the metrics
+	uncounted int       // complete transactions not yet added to the metrics
 }
 
-// due reports whether there is a step to return.
+// due reports whether there is anything to return.
 func (s *pendingResult) due() bool { return s.count > 0 || len(s.ranges) > 0 }
 
 // add merges g with its neighbors among the newest ranges. A server with several sources alternates between a few
-// UUIDs, and their numbers may arrive out of order. The order of ranges within a step has no meaning.
+// UUIDs, and their numbers may arrive out of order. The order of the ranges has no meaning.
 func (s *pendingResult) add(g gtid.Range) {
+	// Usually there is a single range, and g continues it.
 	if n := len(s.ranges); n > 0 {
 		if p := &s.ranges[n-1]; p.Last+1 == g.First && p.UUID == g.UUID && p.Tag == g.Tag && n == 1 {
 			p.Last = g.Last
 			return
 		}
 	}
+
+	// Searching only the newest ranges bounds the cost. A range that is not merged is still correct.
 	const newest = 16
 	for i := len(s.ranges) - 1; i >= max(0, len(s.ranges)-newest); i-- {
 		p := &s.ranges[i]
@@ -119,7 +123,7 @@ func (s *pendingResult) add(g gtid.Range) {
 	s.ranges = append(s.ranges, g)
 }
 
-// moveTo fills t and starts the next step.
+// moveTo fills t, and empties s for the next result.
 func (s *pendingResult) moveTo(t *Transaction) {
 	t.Ranges = append(t.Ranges[:0], s.ranges...)
 	s.ranges = s.ranges[:0]

@@ -12,8 +12,8 @@ import (
 	"outbox-relay/internal/problem/loss"
 )
 
-// tableCheckState belongs to the checks for outbox rows that the Reader would otherwise miss silently. The zero value
-// is ready to use.
+// tableCheckState caches what checkCase and checkStatement have learned from the server, so that they need not ask for
+// every event. Both look for outbox rows that the Reader would otherwise miss silently. The zero value is ready to use.
 type tableCheckState struct {
 	distinct    tableSet // case variants of a watched name that are known to be other tables
 	plain       tableSet // allowed targets of statements that showed no trigger and are not views
@@ -58,8 +58,9 @@ type caseVariant struct {
 	name, rule TableName
 }
 
-// checkCase is called for an insert into an unwatched table. It halts if the table is a case variant of a rule's table
-// and that one cannot be found: the rule is then misspelled, and going on would move the checkpoint past outbox rows.
+// checkCase is called for an insert into an unwatched table. It halts if the table's name differs from a rule's only in
+// case, and the rule's table cannot be found. For example, a rule for shop.Outbox is then a misspelling of shop.outbox,
+// and continuing would move the checkpoint past outbox rows.
 func (r *Reader) checkCase(id uint64) error {
 	for _, v := range r.current.variants {
 		if v.id != id || r.tableChecks.distinct[v.name] {
@@ -72,6 +73,7 @@ func (r *Reader) checkCase(id uint64) error {
 				`to publish them, add "from: latest" to the rule and restart; `+
 					"if the relay cannot see the table, also copy the rule with the table's exact name")
 		}
+
 		exact := v.exact()
 		exists, err := r.lookUpTable(exact, func(c *Conn) (bool, error) { return r.watchedExists(c, exact) })
 		if err != nil {
@@ -160,7 +162,7 @@ func (r *Reader) noteUnlogged(err error) {
 	}
 }
 
-// passUnlogged is called when s has been accepted.
+// passUnlogged is called when s has been accepted. It reports the possible loss that noteUnlogged has put off, if any.
 func (r *Reader) passUnlogged(s *Server) {
 	if u := r.retry.unlogged[s.UUID]; u != nil && !u.here {
 		r.loseUnlogged(u)

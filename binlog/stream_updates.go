@@ -41,8 +41,8 @@ type updateBuffers struct {
 	cells         []event.Cell
 }
 
-// watchUpdate passes the rows of an UPDATE event to the group's watch. No update is published, so one that cannot be
-// decoded is no reason to halt.
+// watchUpdate passes the rows of an UPDATE event to the transaction's UpdateWatch. No update is published, so one that
+// cannot be decoded is no reason to halt.
 func (r *Reader) watchUpdate(ev *wire.Event, logged *event.Table, bigHead []byte) error {
 	if r.opts.WatchUpdates == nil {
 		return ev.Skip()
@@ -57,12 +57,14 @@ func (r *Reader) watchUpdate(ev *wire.Event, logged *event.Table, bigHead []byte
 		}
 		ev.Type = event.TypeUpdateRowsV1
 	}
+
 	g, b := &r.current, &r.buf.updates
 	if ev.Big == nil {
 		b.rows.Reset(logged, ev.Type, ev.Body[wire.RowsHeadSize:])
 	} else {
 		b.rows.ResetStream(logged, ev.Type, ev.Big, ev.Big.Len())
 	}
+
 	r.openWatch(ev)
 	inserts := g.rows.HasTable(table)
 	for b.rows.Next() {
@@ -83,7 +85,7 @@ func (r *Reader) watchUpdate(ev *wire.Event, logged *event.Table, bigHead []byte
 	return ev.Skip()
 }
 
-// openWatch returns the group's watch, ready for the rows of an event.
+// openWatch returns the transaction's UpdateWatch, ready for the rows of an event.
 func (r *Reader) openWatch(ev *wire.Event) UpdateWatch {
 	g := &r.current
 	if g.updates == nil {
@@ -95,8 +97,8 @@ func (r *Reader) openWatch(ev *wire.Event) UpdateWatch {
 	return g.updates
 }
 
-// watchDelete passes the rows of a DELETE event to the group's watch, if that asks for them. It leaves out events that
-// are very large, compressed by MariaDB, or malformed.
+// watchDelete passes the rows of a DELETE event to the transaction's UpdateWatch, if that asks for them. It leaves out
+// events that are very large, compressed by MariaDB, or malformed.
 func (r *Reader) watchDelete(ev *wire.Event, logged *event.Table) {
 	if r.opts.WatchUpdates == nil || ev.Big != nil || ev.Type == event.TypeDeleteRowsCompressed {
 		return
@@ -107,6 +109,7 @@ func (r *Reader) watchDelete(ev *wire.Event, logged *event.Table) {
 	if table == nil || !ok || !watch.WantsDeletes(table, inserts) {
 		return
 	}
+
 	b := &r.buf.updates
 	h, err := event.ParseRowsHeader(ev.Type, ev.Body)
 	if err != nil || b.deleted.Reset(logged, h, ev.Body) != nil {
@@ -149,7 +152,7 @@ func (c *columnTracker) knows(t *event.Table) bool {
 	return mismatch == nil
 }
 
-// insertedRows yields the rows of the open group. It stops at an error, which the caller of Next will meet too.
+// insertedRows yields the rows of the open transaction. It stops at an error, which the caller of Next will meet too.
 func (r *Reader) insertedRows(yield func(*Row) bool) {
 	tx, row := &r.buf.updates.inserts, &r.buf.updates.inserted
 	tx.GTID = r.current.gtid
@@ -163,7 +166,7 @@ func (r *Reader) insertedRows(yield func(*Row) bool) {
 	}
 }
 
-// takeUpdates returns the watch of a group that has no more rows, or nil.
+// takeUpdates returns the UpdateWatch of a transaction that has no more rows, after its last Compare, or nil.
 func (r *Reader) takeUpdates() UpdateWatch {
 	watch := r.current.updates
 	r.current.updates = nil
@@ -173,13 +176,14 @@ func (r *Reader) takeUpdates() UpdateWatch {
 	return watch
 }
 
-// selectedImage is an image of an updated row on MariaDB, with the columns of conversion.selected.
+// selectedImage is an image of an updated row on MariaDB, with the columns of Conversion.Selected.
 type selectedImage struct {
 	cells []event.Cell
 	text  []byte
 }
 
-// convert does not inflate values, since their compressed bytes show whether they have changed.
+// convert returns the cells as SELECT shows them, except that it does not inflate compressed values: their compressed
+// bytes already show whether they have changed.
 func (s *selectedImage) convert(c *rowbuf.Conversion, logged []event.Cell) []event.Cell {
 	s.cells, s.text = s.cells[:0], s.text[:0]
 	for i := range c.Layout {

@@ -10,7 +10,11 @@ import (
 	"outbox-relay/internal/problem/loss"
 )
 
-// xaState holds the prepared XA branches until they commit or roll back.
+// xaState holds the prepared XA branches until they commit or roll back. The binlog has a branch as two transactions:
+// the XA PREPARE with the rows, and later the XA COMMIT or XA ROLLBACK without any.
+//
+// For example, a branch is prepared in A:5 and commits in A:9. Until A:9, the results of Next add up to A:1-4:6-8. A
+// relay that restarts from that checkpoint is sent A:5 again, and so has the rows when the XA COMMIT arrives.
 type xaState struct {
 	branches map[event.XABranch]*branch
 	touched  map[event.XABranch]struct{} // if not nil, collects every branch that is prepared or ended
@@ -44,7 +48,8 @@ func (r *Reader) committed() *gtid.Set {
 	return position
 }
 
-// handleXAPrepare ends a group at an XA_PREPARE, which commits it if it is one-phase.
+// handleXAPrepare ends a transaction at an XA_PREPARE, and holds its rows. A one-phase XA COMMIT is logged as this
+// event too, and commits at once.
 func (r *Reader) handleXAPrepare(body []byte) (*Transaction, error) {
 	if err := r.requireTx(event.TypeXAPrepare); err != nil {
 		return nil, err
@@ -56,6 +61,7 @@ func (r *Reader) handleXAPrepare(body []byte) (*Transaction, error) {
 	if p.OnePhase {
 		return r.commit(r.current.rows), nil
 	}
+
 	if r.xa.touched != nil {
 		r.xa.touched[p.Branch] = struct{}{}
 	}
@@ -79,6 +85,8 @@ func (r *Reader) handleXAPrepare(body []byte) (*Transaction, error) {
 		}
 		b.prepared = old.prepared
 	}
+
+	// The branch takes over the log of rows, so the following transactions need a new one.
 	if g.rows.Len() > 0 {
 		if err := g.rows.Hold(); err != nil {
 			return nil, err
@@ -89,10 +97,12 @@ func (r *Reader) handleXAPrepare(body []byte) (*Transaction, error) {
 		b.prepared = append(b.prepared, r.addExtraNumbers())
 	}
 	b.prepared = append(b.prepared, single(g.gtid))
+
 	r.xa.branches[p.Branch] = b
 	r.countBranches(changed)
-	// The Reader's own position includes the PREPARE, so that a reconnect does not read it again. The steps that it
-	// returns do not, so that a restart does.
+
+	// The Reader's own position includes the PREPARE, so that a reconnect does not read it again. The results of Next
+	// leave it out, so that a restart does.
 	r.gtids.seen.Add(g.gtid)
 	r.closeTx()
 	return nil, nil
@@ -128,6 +138,8 @@ func (r *Reader) handleXAStatement(text []byte) (*Transaction, error) {
 	case event.XAEnd:
 		return nil, nil
 	}
+
+	// The statement is an XA COMMIT or an XA ROLLBACK. Rolling back an unknown branch loses nothing.
 	if r.xa.touched != nil {
 		r.xa.touched[x.Branch] = struct{}{}
 	}
@@ -141,6 +153,8 @@ func (r *Reader) handleXAStatement(text []byte) (*Transaction, error) {
 		}
 		return r.commit(r.current.rows), nil
 	}
+
+	// The branch has ended, so the caller's position may gain its PREPARE.
 	delete(r.xa.branches, x.Branch)
 	r.countBranches(b.micros)
 	for _, p := range b.prepared {
@@ -149,6 +163,7 @@ func (r *Reader) handleXAStatement(text []byte) (*Transaction, error) {
 	if x.Verb == event.XACommit {
 		r.current.updates, r.current.changedNonOutbox = b.updates, b.changedNonOutbox
 	}
+
 	if b.rows == nil {
 		return r.commit(r.current.rows), nil
 	}
