@@ -155,7 +155,7 @@ func (r *Reloader) WatchOverlaps(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-r.changed:
+		case <-r.reloaded:
 		case <-time.After(interval):
 		}
 	}

@@ -41,28 +41,28 @@ const reloadCheckTimeout = 2 * time.Minute
 
 // Reloader applies a changed configuration to the relays of a process.
 type Reloader struct {
-	first   *config.Config
-	log     *slog.Logger
-	level   *slog.LevelVar
-	runners []*Runner
-	changed chan struct{} // wakes WatchOverlaps after a reload
-	leases  lease.Group
-	audits  *audit.Group // nil with one source
+	startCfg *config.Config
+	log      *slog.Logger
+	level    *slog.LevelVar
+	runners  []*Runner
+	reloaded chan struct{} // wakes WatchOverlaps after a reload
+	leases   lease.Group
+	audits   *audit.Group // nil with one source
 
-	reloads   *prometheus.CounterVec
-	underWay  prometheus.Gauge // status --wait reads it
-	reloading sync.Mutex
-	failure   atomic.Pointer[problem.Problem] // why the last reload failed; nil if it did not
+	reloads    *prometheus.CounterVec
+	inProgress prometheus.Gauge // status --wait reads it
+	reloading  sync.Mutex
+	failure    atomic.Pointer[problem.Problem] // why the last reload failed; nil if it did not
 }
 
 // NewReloader returns the reloader of a process that starts with cfg. level is the level of log.
 func NewReloader(cfg *config.Config, log *slog.Logger, level *slog.LevelVar, reg prometheus.Registerer) *Reloader {
 	r := &Reloader{
-		first: cfg, log: log, level: level, changed: make(chan struct{}, 1),
+		startCfg: cfg, log: log, level: level, reloaded: make(chan struct{}, 1),
 		reloads: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "outbox_relay_config_reloads_total", Help: "Reloads of the configuration, by result: success or failure.",
 		}, []string{"result"}),
-		underWay: prometheus.NewGauge(prometheus.GaugeOpts{
+		inProgress: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "outbox_relay_config_reload_in_progress", Help: "1 while a reload is being checked or applied.",
 		}),
 	}
@@ -81,21 +81,22 @@ func NewReloader(cfg *config.Config, log *slog.Logger, level *slog.LevelVar, reg
 	})
 	r.reloads.WithLabelValues("success")
 	r.reloads.WithLabelValues("failure")
-	reg.MustRegister(r.reloads, r.underWay, successful)
+	reg.MustRegister(r.reloads, r.inProgress, successful)
 	return r
 }
 
 // Add returns the runner of one source. Call it for each of Config.Each in order, before the first Reload.
-func (r *Reloader) Add(one *config.Config, f setup.RunOptions, log *slog.Logger) *Runner {
-	f.Member, f.Audits = r.leases.Add(f.Identity(one).Name), r.audits
+func (r *Reloader) Add(source *config.Config, flags setup.RunOptions, log *slog.Logger) *Runner {
+	flags.Member, flags.Audits = r.leases.Add(flags.Identity(source).Name), r.audits
 	runner := &Runner{
-		cfg: one, flags: f, log: log, reloadError: &r.failure, reverted: func(err error) { r.failed(log, err) },
+		cfg: source, flags: flags, log: log, reloadError: &r.failure,
+		reportRevert: func(err error) { r.reportFailure(log, err) },
 	}
 	runner.takenOver = func() []string { return takenOver(runner.config(), r.sources()) }
-	if f.Sink == setup.SinkKafka {
-		runner.location = setup.AbsoluteLocation(one)
+	if flags.Sink == setup.SinkKafka {
+		runner.location = setup.AbsoluteLocation(source)
 	}
-	if entries := r.first.Sources; len(entries) > 0 {
+	if entries := r.startCfg.Sources; len(entries) > 0 {
 		runner.entry = entries[len(r.runners)].Name
 	}
 	r.runners = append(r.runners, runner)
@@ -117,33 +118,33 @@ func (r *Reloader) Reload(ctx context.Context, load func() (*config.Config, erro
 
 	r.reloading.Lock()
 	defer r.reloading.Unlock()
-	r.underWay.Set(1)
-	defer r.underWay.Set(0)
+	r.inProgress.Set(1)
+	defer r.inProgress.Set(0)
 
 	cfg, err := load()
 	var changed map[*Runner]*config.Config
 	if err == nil {
-		changed, err = r.plan(ctx, cfg)
+		changed, err = r.checkChanges(ctx, cfg)
 	}
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
 	if err != nil {
-		r.failed(r.log, err)
+		r.reportFailure(r.log, err)
 		return err
 	}
 	r.failure.Store(nil) // first, because a runner may still revert
 	var wg sync.WaitGroup
 	for _, runner := range r.runners {
-		if one := changed[runner]; one != nil {
-			wg.Go(func() { runner.replace(one) })
+		if source := changed[runner]; source != nil {
+			wg.Go(func() { runner.replace(source) })
 		} else {
 			wg.Go(func() { runner.retryHalt(ctx) })
 		}
 	}
 	wg.Wait()
 	select {
-	case r.changed <- struct{}{}:
+	case r.reloaded <- struct{}{}:
 	default:
 	}
 	var level slog.Level
@@ -158,7 +159,7 @@ func (r *Reloader) Reload(ctx context.Context, load func() (*config.Config, erro
 	return nil
 }
 
-func (r *Reloader) failed(log *slog.Logger, err error) {
+func (r *Reloader) reportFailure(log *slog.Logger, err error) {
 	log.Error("reload failed; the previous configuration keeps running", "err", relay.Sentence(err))
 	failure := problem.From(problem.ReloadFailed, err)
 	failure.What = strings.Join(strings.Fields(failure.What), " ")
@@ -166,35 +167,35 @@ func (r *Reloader) failed(log *slog.Logger, err error) {
 	r.reloads.WithLabelValues("failure").Inc()
 }
 
-// plan checks cfg and returns the new configuration of each runner whose rules differ.
-func (r *Reloader) plan(ctx context.Context, cfg *config.Config) (map[*Runner]*config.Config, error) {
-	fixed := slices.DeleteFunc(config.Changes(r.first, cfg), func(key string) bool {
+// checkChanges checks cfg and returns the new configuration of each runner whose rules differ.
+func (r *Reloader) checkChanges(ctx context.Context, cfg *config.Config) (map[*Runner]*config.Config, error) {
+	needRestart := slices.DeleteFunc(config.Changes(r.startCfg, cfg), func(key string) bool {
 		return ruleKeys.MatchString(key) || harmlessKeys.MatchString(key)
 	})
-	if len(fixed) > 0 {
-		return nil, problem.Wrap(fmt.Errorf("these keys need a restart: %s", strings.Join(fixed, ", ")),
+	if len(needRestart) > 0 {
+		return nil, problem.Wrap(fmt.Errorf("these keys need a restart: %s", strings.Join(needRestart, ", ")),
 			problem.Do("restart the relay, or change them back and reload"))
 	}
 	ctx, cancel := context.WithTimeout(ctx, reloadCheckTimeout)
 	defer cancel()
 	changed := map[*Runner]*config.Config{}
-	for i, one := range cfg.Each() {
-		if runner := r.runners[i]; slices.ContainsFunc(config.Changes(runner.config(), one), ruleKeys.MatchString) {
-			changed[runner] = one
+	for i, source := range cfg.Each() {
+		if runner := r.runners[i]; slices.ContainsFunc(config.Changes(runner.config(), source), ruleKeys.MatchString) {
+			changed[runner] = source
 		}
 	}
 	checkedElsewhere := sourcesCheckedElsewhere(changed)
 	var g errgroup.Group
-	for runner, one := range changed {
+	for runner, source := range changed {
 		runner.log.Info("checking the new rules")
 		g.Go(func() (err error) {
 			if checkedElsewhere[runner] {
 				err = runner.canReloadWhileDown()
 			} else {
-				err = runner.checkRules(ctx, one)
+				err = runner.checkRules(ctx, source)
 			}
 			if err != nil {
-				return fmt.Errorf("relay %s: %w", one.Name, err)
+				return fmt.Errorf("relay %s: %w", source.Name, err)
 			}
 			return nil
 		})

@@ -24,28 +24,28 @@ import (
 // Runner runs the relay of one source, and replaces it when the rules change. Open and Run belong to one goroutine.
 // The other methods are safe for concurrent use after the first Open.
 type Runner struct {
-	location    string // of its checkpoint; empty unless it publishes to Kafka
-	entry       string // its name in sources, or empty
-	flags       setup.RunOptions
-	log         *slog.Logger
-	metrics     *relay.Registrations
-	reverted    func(error)                       // reports that reloaded rules could not start
-	reloadError *atomic.Pointer[problem.Problem]  // why the process's last reload failed; holds nil if it did not
-	overlaps    atomic.Pointer[[]problem.Problem] // warnings about tables that other sources read too
-	misfits     atomic.Pointer[[]problem.Problem] // the tables that do not fit; see wireTableChecks
-	tables      atomic.Int64                      // how many the rules match
-	takenOver   func() []string                   // see wiring.Relay
+	location     string // of its checkpoint; empty unless it publishes to Kafka
+	entry        string // its name in sources, or empty
+	flags        setup.RunOptions
+	log          *slog.Logger
+	metrics      *relay.Registrations
+	reportRevert func(error)                       // reports that reloaded rules could not start
+	reloadError  *atomic.Pointer[problem.Problem]  // why the process's last reload failed; holds nil if it did not
+	overlaps     atomic.Pointer[[]problem.Problem] // warnings about tables that other sources read too
+	misfits      atomic.Pointer[[]problem.Problem] // the tables that do not fit; see wireTableChecksLocked
+	tableCount   atomic.Int64                      // how many the rules match
+	takenOver    func() []string                   // see wiring.Relay
 
 	certificates atomic.Value // the setup.SectionCertificates that WatchCertificates found last
 
-	mu       sync.Mutex
-	cfg      *config.Config
-	fallback *config.Config   // the one before the last reload, or nil
-	awaited  inspect.NewNames // the tables that relay reads under their old names
-	relay    *relay.Relay
-	opened   *config.Config          // of relay
-	stop     context.CancelCauseFunc // ends the running relay; nil if none runs
-	replaced chan struct{}           // closed once that relay has been replaced, or Run returns
+	mu        sync.Mutex
+	cfg       *config.Config
+	fallback  *config.Config   // the one before the last reload, or nil
+	awaited   inspect.NewNames // the tables that relay reads under their old names
+	relay     *relay.Relay
+	relayCfg  *config.Config          // of relay
+	stopRelay context.CancelCauseFunc // ends the running relay; nil if none runs
+	replaced  chan struct{}           // closed once that relay has been replaced, or Run returns
 }
 
 // Open creates the relay that Run starts with.
@@ -54,13 +54,13 @@ func (r *Runner) Open(reg prometheus.Registerer) error {
 	defer r.mu.Unlock()
 	r.metrics = &relay.Registrations{Registerer: reg}
 	r.flags.Store = new(checkpoint.Store)
-	return r.open()
+	return r.openLocked()
 }
 
-// open replaces the relay, which must not be running. mu is held.
-func (r *Runner) open() error {
+// openLocked replaces the relay, which must not be running. mu is held.
+func (r *Runner) openLocked() error {
 	r.metrics.UnregisterAll()
-	if r.opened != r.cfg {
+	if r.relayCfg != r.cfg {
 		r.awaited = nil
 	}
 	o, err := RelayOptions(r.awaited.WithOldNames(r.cfg), r.flags, r.log, r.metrics)
@@ -69,12 +69,12 @@ func (r *Runner) open() error {
 	}
 	o.Previous = r.relay
 	o.Wiring.TakenOver = r.takenOver
-	r.wireRenames(&o)
-	r.wireTableCount(&o)
-	r.wireTableChecks(&o)
+	r.wireRenamesLocked(&o)
+	r.wireTableCountLocked(&o)
+	r.wireTableChecksLocked(&o)
 	next, err := relay.New(o)
 	if err == nil {
-		r.relay, r.opened = next, r.cfg
+		r.relay, r.relayCfg = next, r.cfg
 	}
 	return err
 }
@@ -82,22 +82,22 @@ func (r *Runner) open() error {
 // Run is relay.Relay.Run across reloads.
 func (r *Runner) Run(ctx context.Context) error {
 	for {
-		if again, err := r.runOnce(ctx); !again || err != nil {
+		if again, err := r.runRelay(ctx); !again || err != nil {
 			return err
 		}
 	}
 }
 
-// runOnce runs the relay and reports whether it has created another. That one must run even after ctx has ended,
+// runRelay runs the relay and reports whether it has created another. That one must run even after ctx has ended,
 // because it may hold the lease.
-func (r *Runner) runOnce(ctx context.Context) (again bool, err error) {
+func (r *Runner) runRelay(ctx context.Context) (again bool, err error) {
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	replaced := make(chan struct{})
 	defer close(replaced)
 	r.mu.Lock()
-	r.stop, r.replaced = stop, replaced
-	if r.opened != r.cfg {
+	r.stopRelay, r.replaced = stop, replaced
+	if r.relayCfg != r.cfg {
 		stop(relay.ErrReload)
 	}
 	r.mu.Unlock()
@@ -106,22 +106,22 @@ func (r *Runner) runOnce(ctx context.Context) (again bool, err error) {
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.stop = nil
+	r.stopRelay = nil
 	switch {
 	case r.fallback != nil && (errors.Is(err, relay.ErrTables) || errors.As(err, new(setup.ConfigError))):
 		r.cfg, r.fallback = r.fallback, nil
-		r.reverted(err)
+		r.reportRevert(err)
 	case err != nil || !errors.Is(context.Cause(ctx), relay.ErrReload):
 		return false, err
 	}
-	return true, r.open()
+	return true, r.openLocked()
 }
 
 // replace blocks until the relay with the old configuration has drained and saved.
 func (r *Runner) replace(cfg *config.Config) {
 	r.mu.Lock()
 	r.cfg, r.fallback = cfg, r.cfg
-	stop, replaced := r.stop, r.replaced
+	stop, replaced := r.stopRelay, r.replaced
 	r.mu.Unlock()
 	if stop != nil {
 		stop(relay.ErrReload)

@@ -25,8 +25,8 @@ const (
 	tableCheckInterval = 5 * time.Second
 )
 
-// wireTableChecks lets a relay without a configuration file check its tables. mu is held.
-func (r *Runner) wireTableChecks(o *relay.Options) {
+// wireTableChecksLocked lets a relay without a configuration file check its tables. mu is held.
+func (r *Runner) wireTableChecksLocked(o *relay.Options) {
 	cfg, flags, review := r.cfg, r.flags, o.Review
 	if !start.WithoutFile(cfg) {
 		return

@@ -14,9 +14,9 @@ import (
 	"outbox-relay/relay"
 )
 
-// wireRenames lets the relay of o follow renamed tables. A rule that is ahead of its table's rename runs with the old
+// wireRenamesLocked lets the relay of o follow renamed tables. A rule that is ahead of its table's rename runs with the old
 // name, and the relay is replaced once it has passed the rename. mu is held.
-func (r *Runner) wireRenames(o *relay.Options) {
+func (r *Runner) wireRenamesLocked(o *relay.Options) {
 	if o.RuleHistory == nil {
 		return
 	}
@@ -24,7 +24,7 @@ func (r *Runner) wireRenames(o *relay.Options) {
 	o.RuleHistory.FollowRenames = func(ctx context.Context, c *checkpoint.Checkpoint) error {
 		plan := inspect.PlanRenames(ctx, cfg, c, awaited)
 		if ctx.Err() == nil && !maps.Equal(plan.Awaited(), awaited) {
-			r.await(cfg, plan.Awaited())
+			r.replaceForRenames(cfg, plan.Awaited())
 			<-ctx.Done()
 		}
 		if ctx.Err() != nil {
@@ -42,7 +42,7 @@ func (r *Runner) wireRenames(o *relay.Options) {
 	o.RuleHistory.Passed = func(known rulehistory.Renames, c *checkpoint.Checkpoint) {
 		for from, to := range awaited {
 			if i := known.Waiting(from, to); i >= 0 && known.Tables[i].Within(c.GTIDSet) {
-				r.await(cfg, nil)
+				r.replaceForRenames(cfg, nil)
 			}
 		}
 	}
@@ -56,19 +56,19 @@ func (r *Runner) pollForRename(ctx context.Context, cfg *config.Config, awaited 
 	for backoff.Sleep(ctx, inspect.RenameInterval) == nil {
 		for _, to := range awaited {
 			if !inspect.IsUnreadable(ctx, cfg, to) {
-				r.await(cfg, nil)
+				r.replaceForRenames(cfg, nil)
 			}
 		}
 	}
 }
 
-// await begins to replace the relay of cfg by one that reads some tables under their old names. It does not block.
-func (r *Runner) await(cfg *config.Config, awaited inspect.NewNames) {
+// replaceForRenames begins to replace the relay of cfg by one that reads some tables under their old names. It does not block.
+func (r *Runner) replaceForRenames(cfg *config.Config, awaited inspect.NewNames) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.cfg == cfg && r.stop != nil { // otherwise a reload is replacing it
+	if r.cfg == cfg && r.stopRelay != nil { // otherwise a reload is replacing it
 		r.awaited = awaited
-		r.stop(relay.ErrReload)
+		r.stopRelay(relay.ErrReload)
 	}
 }
 

@@ -21,10 +21,10 @@ const (
 	countInterval, countRetry = 10 * time.Minute, 30 * time.Second
 )
 
-// wireTableCount lets the relay of o count the tables of its rules. mu is held.
-func (r *Runner) wireTableCount(o *relay.Options) {
+// wireTableCountLocked lets the relay of o count the tables of its rules. mu is held.
+func (r *Runner) wireTableCountLocked(o *relay.Options) {
 	cfg, names := r.cfg, setup.NamesOf(r.cfg)
-	r.tables.Store(int64(len(names)))
+	r.tableCount.Store(int64(len(names)))
 	isPattern := func(t config.Table) bool {
 		return router.TableName{Schema: t.Table.Schema, Name: t.Table.Table}.IsPattern()
 	}
@@ -36,7 +36,7 @@ func (r *Runner) wireTableCount(o *relay.Options) {
 			wait = countRetry
 			// The source's checks report an error.
 			if tables, err := setup.TablesNow(ctx, cfg, setup.Login(cfg), names); err == nil {
-				r.tables.Store(int64(len(tables)))
+				r.tableCount.Store(int64(len(tables)))
 				wait = countInterval
 			}
 		}
@@ -45,7 +45,7 @@ func (r *Runner) wireTableCount(o *relay.Options) {
 
 // tooManyTables returns a problem if the rules match more tables than one relay is made for.
 func (r *Runner) tooManyTables() []problem.Problem {
-	n := r.tables.Load()
+	n := r.tableCount.Load()
 	if n <= manyTables {
 		return nil
 	}

@@ -37,18 +37,18 @@ const DrainTimeout = 4 * time.Second
 
 // RelayOptions returns the options of the relay for one source. It opens nothing.
 func RelayOptions(
-	cfg *config.Config, f setup.RunOptions, log *slog.Logger, reg prometheus.Registerer,
+	cfg *config.Config, flags setup.RunOptions, log *slog.Logger, reg prometheus.Registerer,
 ) (relay.Options, error) {
 	rules, err := router.New(setup.Routes(cfg))
 	if err != nil {
 		return relay.Options{}, err
 	}
-	own := f.Identity(cfg)
-	lock := lease.New(setup.LeaseOptions(own, setup.Login(own), log))
-	if f.Member != nil {
-		lock.Join(f.Member)
+	identity := flags.Identity(cfg)
+	lock := lease.New(setup.LeaseOptions(identity, setup.Login(identity), log))
+	if flags.Member != nil {
+		lock.Join(flags.Member)
 	}
-	if !f.UntilCaughtUp { // Kubernetes removes the name of a pod that is down
+	if !flags.UntilCaughtUp { // Kubernetes removes the name of a pod that is down
 		lock.WaitForNames()
 	}
 	host, _ := os.Hostname()
@@ -63,42 +63,42 @@ func RelayOptions(
 		Heartbeat:     cfg.Source.Heartbeat,
 		DrainTimeout:  DrainTimeout,
 		MaxInFlight:   int(setup.Share(cfg, setup.TrackerShare) / setup.TrackerEntrySize),
-		NoStandby:     f.NoStandby,
-		UntilCaughtUp: f.UntilCaughtUp,
-		ExitOnHalt:    cfg.OnHalt == config.OnHaltExit || f.DryRun,
+		NoStandby:     flags.NoStandby,
+		UntilCaughtUp: flags.UntilCaughtUp,
+		ExitOnHalt:    cfg.OnHalt == config.OnHaltExit || flags.DryRun,
 		Logger:        log,
 		Registerer:    reg,
 		Updates:       inspect.UpdateOptions(cfg),
 		Points:        setup.Points,
 	}
-	o.SkipCommand = skipCommand(f, o.ExitOnHalt || o.UntilCaughtUp)
-	o.CompleteAdvice, o.SinkType = f.CompleteAdvice, string(f.Sink)
+	o.SkipCommand = skipCommand(flags, o.ExitOnHalt || o.UntilCaughtUp)
+	o.CompleteAdvice, o.SinkType = flags.CompleteAdvice, string(flags.Sink)
 	for _, t := range rules.Tables() {
 		o.Tables = append(o.Tables, t.String())
 	}
-	if f.Sink == setup.SinkStdout {
-		wireStdout(&o, cfg, own, f)
+	if flags.Sink == setup.SinkStdout {
+		wireStdout(&o, cfg, identity, flags)
 	} else {
-		wireKafka(&o, cfg, cmp.Or(f.Store, new(checkpoint.Store)), f.Tracer)
+		wireKafka(&o, cfg, cmp.Or(flags.Store, new(checkpoint.Store)), flags.Tracer)
 		o.Review = func(ctx context.Context, c *checkpoint.Checkpoint, first bool) *problem.Problem {
-			return start.Review(ctx, cfg, f, c, first)
+			return start.Review(ctx, cfg, flags, c, first)
 		}
 		o.ReviewIDs = func(ctx context.Context, table string, before, row checkpoint.HighestID) *problem.Problem {
 			return start.ReviewIDs(ctx, cfg, table, before, row)
 		}
 		o.RaiseIDs = start.RaiseStep
-		wireStandby(&o, cfg, f)
-		wireAudit(&o, cfg, f)
+		wireStandby(&o, cfg, flags)
+		wireAudit(&o, cfg, flags)
 	}
-	wireMode(&o, cfg, own, f)
+	wireMode(&o, cfg, identity, flags)
 	return o, nil
 }
 
 // wireBinlog sets the options of binlog mode. cfg is the run's identity.
-func wireBinlog(o *relay.Options, cfg *config.Config, f setup.RunOptions) {
+func wireBinlog(o *relay.Options, cfg *config.Config, flags setup.RunOptions) {
 	log, rules := o.Logger, o.Router
 	var servers json.RawMessage
-	o.FirstPosition = func(ctx context.Context) (*gtid.Set, error) { return start.First(ctx, cfg, f, &servers, log) }
+	o.FirstPosition = func(ctx context.Context) (*gtid.Set, error) { return start.First(ctx, cfg, flags, &servers, log) }
 	o.FirstServers = func() json.RawMessage { return servers }
 	o.Origin = setup.OriginOf(cfg)
 	o.StartSnapshot = cfg.Source.Start == config.StartSnapshot
@@ -146,7 +146,7 @@ func wireKafka(o *relay.Options, cfg *config.Config, store *checkpoint.Store, tr
 	o.Wiring.StandIns = inspect.NewVersionReader(cfg)
 	o.Omitted = func(ctx context.Context) *loss.Loss { return start.Omitted(ctx, cfg) }
 	wireMarking(o, cfg)
-	o.Isolation = isolation(cfg)
+	o.Isolation = isolationOptions(cfg)
 	o.RuleHistory = inspect.RuleHistory(cfg)
 	o.OpenStore = func() (_ checkpoint.Store, err error) {
 		*store, err = setup.OpenStore(cfg, log)
@@ -162,19 +162,19 @@ func wireKafka(o *relay.Options, cfg *config.Config, store *checkpoint.Store, tr
 
 // newKafkaSink builds the sink of a session. With the coordinator of the session's store it publishes in transactions.
 func newKafkaSink(
-	cfg *config.Config, hooks relay.SinkHooks, c *txn.Coordinator, log *slog.Logger, reg prometheus.Registerer,
-	tracer *tracing.Tracer,
+	cfg *config.Config, hooks relay.SinkHooks, coordinator *txn.Coordinator, log *slog.Logger,
+	reg prometheus.Registerer, tracer *tracing.Tracer,
 ) (relay.Sink, error) {
 	o := setup.KafkaOptions(cfg)
 	if tracer != nil {
 		o.Observer = tracer.Observer(cfg.Name)
 	}
-	o.Coordinator, o.Parking, o.Logger, o.Registerer = c, setup.ParkingOf(cfg), log, reg
+	o.Coordinator, o.Parking, o.Logger, o.Registerer = coordinator, setup.ParkingOf(cfg), log, reg
 	o.Cluster = setup.ClusterOf(cfg)
 	if setup.Points != nil {
 		o.Step = func(step string) { setup.Points(relay.Point(step)) }
 	}
-	if c != nil {
+	if coordinator != nil {
 		return kafkasink.NewTransactional(o, hooks, cfg.Name, cfg.Checkpoint.Topic)
 	}
 	return kafkasink.New(o, hooks)

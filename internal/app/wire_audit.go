@@ -24,7 +24,7 @@ import (
 )
 
 // wireAudit sets Options.NewAuditor if the audit is on. Only a run that publishes to Kafka may call it.
-func wireAudit(o *relay.Options, cfg *config.Config, f setup.RunOptions) {
+func wireAudit(o *relay.Options, cfg *config.Config, flags setup.RunOptions) {
 	if !cfg.Audit.Enabled {
 		return
 	}
@@ -32,7 +32,7 @@ func wireAudit(o *relay.Options, cfg *config.Config, f setup.RunOptions) {
 	own.Source.OnStatementWrite, own.Source.OnUnknownXA = config.PolicyIgnore, config.PolicySkip // such rows are unknown
 	options := &audit.Options{
 		Delay: cmp.Or(cfg.Audit.Delay, setup.DefaultAuditDelay), Repair: cfg.Audit.OnMissing == config.OnMissingRepair,
-		Rules: fingerprints(cfg),
+		Rules: auditFingerprints(cfg),
 		Deletes: slices.ContainsFunc(setup.MarkRules(cfg), func(r outbox.Rule) bool {
 			return r.Policy.Retention > 0 || r.Policy.Action == outbox.Delete && !cfg.Source.Polls()
 		}),
@@ -46,12 +46,12 @@ func wireAudit(o *relay.Options, cfg *config.Config, f setup.RunOptions) {
 		},
 		NewVerifier: func(rows *outboxread.Reader, cluster *kafkaread.Cluster) *verify.Verifier {
 			v := inspect.AuditVerifier(cfg, own, rows, cluster)
-			if f.Source != "" { // any GTID that this server lacks is another source's
+			if flags.Source != "" { // any GTID that this server lacks is another source's
 				v.SharedIDs, v.OtherSources = true, func(context.Context) *gtid.Set { return nil }
 			}
 			return v
 		},
-		Logger: o.Logger, Grants: setup.DeniedGrants(cfg), Group: f.Audits, Name: cfg.Name,
+		Logger: o.Logger, Grants: setup.DeniedGrants(cfg), Group: flags.Audits, Name: cfg.Name,
 	}
 	o.NewAuditor = func(state json.RawMessage, hooks relay.AuditHooks) relay.Auditor {
 		return audit.New(options, state, hooks)
@@ -59,8 +59,8 @@ func wireAudit(o *relay.Options, cfg *config.Config, f setup.RunOptions) {
 	o.Wiring.UnknownRowsOf = func(auditor any) wiring.UnknownRows { return auditor.(*audit.Auditor) }
 }
 
-// fingerprints identifies the rules of each table or pattern.
-func fingerprints(cfg *config.Config) map[string]audit.Fingerprint {
+// auditFingerprints identifies the rules of each table or pattern.
+func auditFingerprints(cfg *config.Config) map[string]audit.Fingerprint {
 	sum := func(before string, parts ...any) string {
 		text, _ := json.Marshal(append(parts, before)) // they are plain values
 		return fmt.Sprintf("%.6x", sha256.Sum256(text))

@@ -13,7 +13,7 @@ func TestMovingARuleAheadOfAPatternChangesItsRoute(t *testing.T) {
 		for _, name := range names {
 			cfg.Tables = append(cfg.Tables, config.Table{Table: config.TableName{Schema: "a", Table: name}})
 		}
-		return fingerprints(&cfg)["a.outbox"].Route
+		return auditFingerprints(&cfg)["a.outbox"].Route
 	}
 	for other, overlaps := range map[string]bool{"out%": true, "in%": false, "inbox": false} {
 		if changed := route("outbox", other) != route(other, "outbox"); changed != overlaps {

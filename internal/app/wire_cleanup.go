@@ -45,7 +45,7 @@ func wireMarking(o *relay.Options, cfg *config.Config) {
 }
 
 // wireSweeper sets afterpublish.Options.Sweep if a table needs it, and returns the sweeper or nil.
-func wireSweeper(o *relay.Options, cfg *config.Config, f setup.RunOptions) *sweep.Sweeper {
+func wireSweeper(o *relay.Options, cfg *config.Config, flags setup.RunOptions) *sweep.Sweeper {
 	if o.AfterPublish == nil || !setup.Sweeps(o.AfterPublish.Rules) {
 		return nil
 	}
@@ -58,7 +58,7 @@ func wireSweeper(o *relay.Options, cfg *config.Config, f setup.RunOptions) *swee
 				return nil, nil, err
 			}
 			v := h.Verifier(nil)
-			if f.Source != "" { // any GTID that this server lacks is another source's
+			if flags.Source != "" { // any GTID that this server lacks is another source's
 				v.SharedIDs, v.OtherSources = true, func(context.Context) *gtid.Set { return nil }
 			}
 			return v, sync.OnceFunc(func() { h.Close() }), nil

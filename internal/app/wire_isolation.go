@@ -19,20 +19,20 @@ const (
 	releaseShare  = 0.125
 )
 
-func isolation(cfg *config.Config) *relay.Isolation {
+func isolationOptions(cfg *config.Config) *relay.Isolation {
 	second, _ := router.New(setup.Routes(cfg)) // the first has compiled
 	return &relay.Isolation{
 		Limits: hold.Limits{
 			Dir: setup.SpoolDir(cfg), Disk: int64(cfg.Limits.Spool) / 2,
 			Memory: setup.Share(cfg, overflowShare), Window: setup.Share(cfg, releaseShare),
 		},
-		Spool: int64(cfg.Limits.Spool), Rules: fingerprint(cfg), Encoder: setup.Encoder(cfg), Router: second,
+		Spool: int64(cfg.Limits.Spool), Rules: routingFingerprint(cfg), Encoder: setup.Encoder(cfg), Router: second,
 		DeadLetterTopics: setup.PoisonTopics(cfg, func(config.Poison) bool { return true }),
 	}
 }
 
-// fingerprint changes with anything that decides a row's topic or partition, or whether its failure is remembered.
-func fingerprint(cfg *config.Config) string {
+// routingFingerprint changes with anything that decides a row's topic or partition, or whether its failure is remembered.
+func routingFingerprint(cfg *config.Config) string {
 	o := setup.Routes(cfg)
 	for _, rule := range o.Rules {
 		if rule.Debezium != nil {

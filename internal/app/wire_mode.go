@@ -17,18 +17,18 @@ import (
 	"outbox-relay/relay"
 )
 
-// wireMode applies source.mode to options that are otherwise complete. own is the run's identity.
-func wireMode(o *relay.Options, cfg, own *config.Config, f setup.RunOptions) {
+// wireMode applies source.mode to options that are otherwise complete. identity is the run's identity.
+func wireMode(o *relay.Options, cfg, identity *config.Config, flags setup.RunOptions) {
 	if cfg.Source.Polls() {
-		wirePolling(o, cfg, f)
+		wirePolling(o, cfg, flags)
 	} else {
-		wireBinlog(o, own, f)
-		o.PeekCheckpoint = start.PeekCheckpoint(cfg, f)
+		wireBinlog(o, identity, flags)
+		o.PeekCheckpoint = start.PeekCheckpoint(cfg, flags)
 		o.SharedStore = cfg.Checkpoint.Store != config.StoreFile
 		o.TrickleSaveInterval = trickleSaveInterval(cfg)
 	}
-	wireBacklog(o, cfg, wireSweeper(o, cfg, f))
-	if f.Sink != setup.SinkStdout {
+	wireBacklog(o, cfg, wireSweeper(o, cfg, flags))
+	if flags.Sink != setup.SinkStdout {
 		wireDeadLetterBacklog(o, cfg)
 	}
 	open := o.OpenStore
@@ -37,7 +37,7 @@ func wireMode(o *relay.Options, cfg, own *config.Config, f setup.RunOptions) {
 		if err != nil {
 			return nil, err
 		}
-		return modeStore{store, cfg, f}, nil
+		return modeStore{store, cfg, flags}, nil
 	}
 }
 
@@ -77,11 +77,11 @@ func trickleSaveInterval(cfg *config.Config) time.Duration {
 }
 
 // wirePolling sets the options of poll mode. A run that only prints has no Options.AfterPublish.
-func wirePolling(o *relay.Options, cfg *config.Config, f setup.RunOptions) {
+func wirePolling(o *relay.Options, cfg *config.Config, flags setup.RunOptions) {
 	log := o.Logger
 	options := setup.PollOptions(cfg, log)
 	options.ReadOnly = o.AfterPublish == nil
-	if f.DryRun {
+	if flags.DryRun {
 		options = options.ForDryRun()
 	}
 	if !options.ReadOnly {

@@ -13,8 +13,8 @@ import (
 
 // purgeWatch implements relay.Options.Purged. It is safe for concurrent use.
 type purgeWatch struct {
-	// sound names the last range of the archive in which reading met no hole, so that it is not read again.
-	sound atomic.Value
+	// lastIntact names the last range of the archive in which reading met no hole, so that it is not read again.
+	lastIntact atomic.Value
 }
 
 func (w *purgeWatch) purged(ctx context.Context, l binlog.Login, from *gtid.Set) (*gtid.Set, error) {
@@ -38,7 +38,7 @@ func (w *purgeWatch) unarchived(
 	o := binlog.StartOptions{Login: l, Addresses: []string{l.At()}, Start: config.StartEarliest, AfterHoles: true}
 	gone, err := binlog.FirstPosition(ctx, o)
 	needed := gtid.Minus(s.Purged, from).String()
-	if err != nil || w.sound.Load() == needed {
+	if err != nil || w.lastIntact.Load() == needed {
 		return gone, err
 	}
 	c, err := mysqlconn.Dial(ctx, l)
@@ -48,7 +48,7 @@ func (w *purgeWatch) unarchived(
 	defer c.Close()
 	err = (*binlog.Conn)(c).CanResume(ctx, s, binlog.Options{Start: from})
 	if err == nil || ctx.Err() != nil {
-		w.sound.Store(needed)
+		w.lastIntact.Store(needed)
 	} else if hole, ok := errors.AsType[*binlog.SourceError](err); ok && hole.Missing != nil {
 		gone.AddSet(hole.Missing)
 	}

@@ -96,25 +96,25 @@ func (noLease) State() relay.LeaseState { return relay.LeaseState{Held: true, Te
 
 func (noLease) Changed() <-chan struct{} { return nil }
 
-// wireStdout sets the store and the sink of a run that prints. own is that run's identity.
-func wireStdout(o *relay.Options, cfg, own *config.Config, f setup.RunOptions) {
+// wireStdout sets the store and the sink of a run that prints. identity is that run's identity.
+func wireStdout(o *relay.Options, cfg, identity *config.Config, flags setup.RunOptions) {
 	log := o.Logger
-	if f.DryRun {
+	if flags.DryRun {
 		o.Lease = noLease{}
 	}
 	o.OpenStore = func() (store checkpoint.Store, err error) {
-		if f.DryRun {
-			store = &memoryStore{name: own.Name}
+		if flags.DryRun {
+			store = &memoryStore{name: identity.Name}
 		} else {
-			store, err = setup.OpenStore(own, log)
+			store, err = setup.OpenStore(identity, log)
 		}
 		if err != nil {
 			return nil, err
 		}
-		return &seededStore{Store: store, name: own.Name, seed: cfg}, nil
+		return &seededStore{Store: store, name: identity.Name, seed: cfg}, nil
 	}
 	//nolint:unparam // the signature is that of Options.OpenSink
 	o.OpenSink = func(h relay.SinkHooks, _ prometheus.Registerer) (relay.Sink, error) {
-		return stdoutSink{stdout.New(f.Stdout, h.Acked)}, nil
+		return stdoutSink{stdout.New(flags.Stdout, h.Acked)}, nil
 	}
 }
