@@ -40,21 +40,21 @@ type Options struct {
 
 // Member is one relay of the process, through all its failures. Its methods but Run are safe for concurrent use.
 type Member struct {
-	o       Options
-	began   time.Time
-	metrics *relay.Registrations
+	opts      Options
+	createdAt time.Time
+	metrics   *relay.Registrations
 
-	mu     sync.Mutex
-	relay  Runner // the present one, or the one that failed; nil if none could be made
-	failed error  // why there is none at work; nil while there is
+	mu      sync.Mutex
+	relay   Runner // the present one, or the one that failed; nil if none could be made
+	failure error  // why there is none at work; nil while there is
 }
 
 // Backoff after failures.
 const (
-	minPause = time.Second
-	maxPause = time.Minute
-	// calm is after how long without a failure the next one counts as the first.
-	calm = 5 * time.Minute
+	minRestartDelay = time.Second
+	maxRestartDelay = time.Minute
+	// resetBackoffAfter is after how long without a failure the next one counts as the first.
+	resetBackoffAfter = 5 * time.Minute
 )
 
 // New makes a member. It starts nothing. The first relay is made at once, so that what is wrong with its options shows.
@@ -62,7 +62,7 @@ func New(o Options) (*Member, error) {
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
-	m := &Member{o: o, began: time.Now()}
+	m := &Member{opts: o, createdAt: time.Now()}
 	return m, m.open()
 }
 
@@ -71,11 +71,11 @@ func (m *Member) open() error {
 	if m.metrics != nil {
 		m.metrics.UnregisterAll()
 	}
-	m.metrics = &relay.Registrations{Registerer: m.o.Registerer}
-	r, err := m.o.Open(m.metrics)
+	m.metrics = &relay.Registrations{Registerer: m.opts.Registerer}
+	r, err := m.opts.Open(m.metrics)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.failed = err
+	m.failure = err
 	if err == nil {
 		m.relay = r
 	}
@@ -108,19 +108,19 @@ func (m *Member) run(ctx context.Context) error {
 	for failures := 0; ; {
 		began := time.Now()
 		err := m.runOnce(ctx)
-		if err == nil || m.o.Exit || errors.Is(err, relay.ErrActive) || errors.Is(err, relay.ErrFrozen) ||
+		if err == nil || m.opts.Exit || errors.Is(err, relay.ErrActive) || errors.Is(err, relay.ErrFrozen) ||
 			ctx.Err() != nil {
 			return err
 		}
-		if time.Since(began) > calm {
+		if time.Since(began) > resetBackoffAfter {
 			failures = 0
 		}
 		failures++
-		wait := backoff.Delay(failures, minPause, maxPause)
+		wait := backoff.Delay(failures, minRestartDelay, maxRestartDelay)
 		m.mu.Lock()
-		m.failed = err
+		m.failure = err
 		m.mu.Unlock()
-		m.o.Logger.Error("failed; retrying", "err", relay.Sentence(err), "in", wait.Round(time.Millisecond).String())
+		m.opts.Logger.Error("failed; retrying", "err", relay.Sentence(err), "in", wait.Round(time.Millisecond).String())
 		if backoff.Sleep(ctx, wait) != nil {
 			return nil
 		}
@@ -130,9 +130,9 @@ func (m *Member) run(ctx context.Context) error {
 // runOnce runs the relay that New or the failure before has left, or a new one.
 func (m *Member) runOnce(ctx context.Context) error {
 	m.mu.Lock()
-	failed := m.failed
+	failure := m.failure
 	m.mu.Unlock()
-	if failed != nil {
+	if failure != nil {
 		if err := m.open(); err != nil {
 			return err
 		}
@@ -146,18 +146,18 @@ const CauseFailed relay.Cause = "failed"
 // Status is that of the relay at work, or tells why there is none.
 func (m *Member) Status() relay.Status {
 	m.mu.Lock()
-	r, failed := m.relay, m.failed
+	r, failure := m.relay, m.failure
 	m.mu.Unlock()
 	var s relay.Status
 	if r != nil {
 		s = r.Status()
 	} else {
-		s = relay.Status{Name: m.o.Name, Role: relay.RoleStandby, StartedAt: m.began}
+		s = relay.Status{Name: m.opts.Name, Role: relay.RoleStandby, StartedAt: m.createdAt}
 	}
-	if failed != nil {
-		s.Ready, s.Cause, s.Reason = false, CauseFailed, "restarting after an error: "+relay.Sentence(failed)
-		s.LastError = relay.Sentence(failed)
-		restarting := problem.From(problem.SourceFailed, failed).After("restarting after an error: ")
+	if failure != nil {
+		s.Ready, s.Cause, s.Reason = false, CauseFailed, "restarting after an error: "+relay.Sentence(failure)
+		s.LastError = relay.Sentence(failure)
+		restarting := problem.From(problem.SourceFailed, failure).After("restarting after an error: ")
 		restarting.Blocks = true
 		others := slices.DeleteFunc(slices.Clone(s.Problems), func(p problem.Problem) bool { return p.Blocks })
 		s.Problems = problem.List(s.Name, append(others, restarting))
@@ -221,10 +221,10 @@ func (m *Member) Dismiss(ctx context.Context, id string) (string, error) {
 
 func (m *Member) control(do func(Runner) (string, error)) (string, error) {
 	m.mu.Lock()
-	r, failed := m.relay, m.failed
+	r, failure := m.relay, m.failure
 	m.mu.Unlock()
-	if failed != nil {
-		return "", errors.New("try again later: this source is restarting after an error: " + relay.Sentence(failed))
+	if failure != nil {
+		return "", errors.New("try again later: this source is restarting after an error: " + relay.Sentence(failure))
 	}
 	return do(r)
 }

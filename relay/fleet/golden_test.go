@@ -13,7 +13,7 @@ func TestStatusGolden(t *testing.T) {
 	golden.Check(t, "46 One of several sources", func(s *golden.Section) {
 		s.Sample("The source has failed", func(tr *golden.Trouble) {
 			failure := &fs.PathError{Op: "open", Path: "/run/secrets/mysql", Err: syscall.EACCES}
-			tr.Status = (&Member{o: Options{Name: "orders"}, failed: failure}).Status
+			tr.Status = (&Member{opts: Options{Name: "orders"}, failure: failure}).Status
 		})
 	})
 }
