@@ -32,7 +32,7 @@ import (
 )
 
 func (a *cli) runCommand() *cobra.Command {
-	f := setup.RunOptions{Stdout: a.out}
+	opts := setup.RunOptions{Stdout: a.out}
 	var assumed []string
 	var timeout timeLimit
 	c := &cobra.Command{
@@ -60,40 +60,40 @@ on_halt: exit, --until-caught-up or --dry-run. Otherwise it waits for you to res
   outbox-relay run --dry-run --until-caught-up`,
 		Args: a.tableArgs,
 		RunE: func(*cobra.Command, []string) error {
-			if f.Sink != setup.SinkKafka && f.Sink != setup.SinkStdout {
-				return usageError{fmt.Errorf("--sink is kafka or stdout, not %q", f.Sink)}
+			if opts.Sink != setup.SinkKafka && opts.Sink != setup.SinkStdout {
+				return usageError{fmt.Errorf("--sink is kafka or stdout, not %q", opts.Sink)}
 			}
-			if timeout > 0 && !f.UntilCaughtUp {
+			if timeout > 0 && !opts.UntilCaughtUp {
 				return usageError{errors.New("--timeout needs --until-caught-up")}
 			}
-			a.dryRun = f.DryRun
-			if f.DryRun {
-				f.Sink = setup.SinkStdout
+			a.dryRun = opts.DryRun
+			if opts.DryRun {
+				opts.Sink = setup.SinkStdout
 			}
-			return a.run(f, timeout, func() (*config.Config, error) { return a.loadForRun(f, assumed) })
+			return a.run(opts, timeout, func() (*config.Config, error) { return a.loadForRun(opts, assumed) })
 		},
 	}
 	flags := c.Flags()
-	flags.StringVar((*string)(&f.Sink), "sink", "kafka",
+	flags.StringVar((*string)(&opts.Sink), "sink", "kafka",
 		`where to send the records: kafka, or stdout as JSON lines. A stdout run has its
 own checkpoint and lease, so it keeps no row from reaching Kafka. It starts from
 a copy of the Kafka run's checkpoint. Give it its own http.address, or the Kafka
 run cannot start`)
-	flags.BoolVar(&f.DryRun, "dry-run", false,
+	flags.BoolVar(&opts.DryRun, "dry-run", false,
 		`try your rules: print the records after the checkpoint (or source.start) as JSON
 lines. A dry run stores nothing, takes no leader lease and opens no HTTP port`)
-	flags.BoolVar(&f.UntilCaughtUp, "until-caught-up", false,
+	flags.BoolVar(&opts.UntilCaughtUp, "until-caught-up", false,
 		"exit once the rows committed so far are published; exit with 1 if interrupted")
 	flags.Var(&timeout, "timeout", "with --until-caught-up, exit with 1 after this long, and report the reason")
-	flags.BoolVar(&f.NoStandby, "no-standby", false, "exit with 5 instead of waiting while another relay is active")
+	flags.BoolVar(&opts.NoStandby, "no-standby", false, "exit with 5 instead of waiting while another relay is active")
 	flags.StringArrayVar(&assumed, "assume-columns", nil, "resolve a columns_unknown halt with the value that it prints")
 	return c
 }
 
 // loadForRun loads the configuration and adds the values of --assume-columns.
-func (a *cli) loadForRun(f setup.RunOptions, assumed []string) (*config.Config, error) {
+func (a *cli) loadForRun(opts setup.RunOptions, assumed []string) (*config.Config, error) {
 	cfg, err := a.loadChecked(func(cfg *config.Config) []config.Fault {
-		return append(setup.RuleFaults(cfg), cfg.FileFaults(f.Sink == setup.SinkKafka)...)
+		return append(setup.RuleFaults(cfg), cfg.FileFaults(opts.Sink == setup.SinkKafka)...)
 	})
 	if err != nil {
 		return nil, err
@@ -106,19 +106,19 @@ func (a *cli) loadForRun(f setup.RunOptions, assumed []string) (*config.Config, 
 }
 
 // run builds the relay and its HTTP server and runs them until a signal, a halt or an error.
-func (a *cli) run(f setup.RunOptions, timeout timeLimit, load func() (*config.Config, error)) error {
+func (a *cli) run(opts setup.RunOptions, timeout timeLimit, load func() (*config.Config, error)) error {
 	hangups := make(chan os.Signal, 1)
-	if !f.DryRun { // a dry run ends with its terminal
+	if !opts.DryRun { // a dry run ends with its terminal
 		signal.Notify(hangups, syscall.SIGHUP)
 	}
-	cfg, err := a.loadForStart(f, load)
+	cfg, err := a.loadForStart(opts, load)
 	if cfg == nil || err != nil {
 		return err
 	}
 	log := a.logger(cfg)
-	each := cfg.Each()
-	f.Flags, _ = a.configFlags(cfg)
-	f.Tables = tableArguments(cfg)
+	sources := cfg.Each()
+	opts.Flags, _ = a.configFlags(cfg)
+	opts.Tables = tableArguments(cfg)
 	limitMemory(cfg)
 	limitProcessors(cfg)
 	reg := prometheus.NewRegistry()
@@ -126,13 +126,13 @@ func (a *cli) run(f setup.RunOptions, timeout timeLimit, load func() (*config.Co
 
 	ctx, cancel := signalContext(log)
 	defer cancel()
-	v, c := buildVersion()
-	h := httpOptions(cfg.HTTP, log)
-	h.Gatherer, h.Version = reg, v
+	release, revision := buildVersion()
+	httpOpts := httpOptions(cfg.HTTP, log)
+	httpOpts.Gatherer, httpOpts.Version = reg, release
 	if len(cfg.Sources) > 0 {
-		h.Name = cfg.Name
+		httpOpts.Name = cfg.Name
 	}
-	stopTracing, err := f.StartTracing(cfg, v, log, reg)
+	stopTracing, err := opts.StartTracing(cfg, release, log, reg)
 	if err != nil {
 		return err
 	}
@@ -140,36 +140,36 @@ func (a *cli) run(f setup.RunOptions, timeout timeLimit, load func() (*config.Co
 	reloader := app.NewReloader(cfg, log, &a.level, reg)
 	var members []*fleet.Member
 	var journals []*report.Journal
-	for _, one := range each {
-		m, err := member(cfg, one, f, reloader, log, reg)
+	for _, source := range sources {
+		m, err := member(cfg, source, opts, reloader, log, reg)
 		if err != nil {
 			return err
 		}
-		journal := report.NewJournal(m.Status, sourceLog(cfg, one, log))
+		journal := report.NewJournal(m.Status, sourceLog(cfg, source, log))
 		members, journals = append(members, m), append(journals, journal)
-		h.Relays = append(h.Relays, journaled{m, journal})
+		httpOpts.Relays = append(httpOpts.Relays, journaled{m, journal})
 	}
 	probe := app.NewPodProbe(reloader)
-	h.PodReady = probe.Ready
+	httpOpts.PodReady = probe.Ready
 	go probe.Run(ctx)
 	address := "none"
-	if !f.DryRun {
-		server, err := httpd.Listen(h)
+	if !opts.DryRun {
+		server, err := httpd.Listen(httpOpts)
 		switch {
 		case err == nil:
 			defer server.Close()
 			go serve(server, log)
 			address = server.Addr()
-		case f.Sink == setup.SinkStdout: // the Kafka run may have the port
+		case opts.Sink == setup.SinkStdout: // the Kafka run may have the port
 			log.Warn("running without an HTTP server", "err", err)
 		default:
 			return err
 		}
 	}
 	go systemd.Notify(ctx, members, log)
-	log.Info("outbox-relay starts", "name", cfg.Name, "version", v, "commit", c, "http", address, "sources", len(each),
-		"config", describeFile(cfg), "checkpoint", describeCheckpoint(cfg, f))
-	if f.DryRun {
+	log.Info("outbox-relay starts", "name", cfg.Name, "version", release, "commit", revision, "http", address,
+		"sources", len(sources), "config", describeFile(cfg), "checkpoint", describeCheckpoint(cfg, opts))
+	if opts.DryRun {
 		log.Info("dry run: nothing is published, and the checkpoint is kept in memory only")
 	}
 	for _, journal := range journals {
@@ -189,21 +189,21 @@ func (a *cli) run(f setup.RunOptions, timeout timeLimit, load func() (*config.Co
 	}
 	systemd.PauseBeforeExit(ctx, err, log)
 	log.Info("outbox-relay ends")
-	if err == nil && f.UntilCaughtUp && ctx.Err() != nil {
+	if err == nil && opts.UntilCaughtUp && ctx.Err() != nil {
 		return errors.New("stopped by a signal, so some rows may not be published yet; run the command again")
 	}
 	return err
 }
 
 // describeCheckpoint returns where the run saves its checkpoint. The path of a file is absolute.
-func describeCheckpoint(cfg *config.Config, f setup.RunOptions) string {
+func describeCheckpoint(cfg *config.Config, opts setup.RunOptions) string {
 	switch {
-	case f.DryRun:
+	case opts.DryRun:
 		return "none"
 	case len(cfg.Sources) > 0:
 		return "one for each source"
 	}
-	return setup.AbsoluteLocation(f.Identity(cfg))
+	return setup.AbsoluteLocation(opts.Identity(cfg))
 }
 
 // serve blocks until the server is closed.
@@ -242,54 +242,55 @@ func (j journaled) Dismiss(ctx context.Context, id string) (string, error) {
 }
 
 // sourceLog adds the name of a source to the log, if the configuration has several.
-func sourceLog(cfg, one *config.Config, log *slog.Logger) *slog.Logger {
+func sourceLog(cfg, source *config.Config, log *slog.Logger) *slog.Logger {
 	if len(cfg.Sources) == 0 {
 		return log
 	}
-	return log.With("source", one.Name)
+	return log.With("source", source.Name)
 }
 
 // member creates the relay of one source. With several sources, one that fails is restarted while the others continue.
 func member(
-	cfg, one *config.Config, f setup.RunOptions, reloader *app.Reloader, log *slog.Logger, reg prometheus.Registerer,
+	cfg, source *config.Config, opts setup.RunOptions, reloader *app.Reloader, log *slog.Logger,
+	reg prometheus.Registerer,
 ) (*fleet.Member, error) {
 	several := len(cfg.Sources) > 0
-	if log = sourceLog(cfg, one, log); several {
-		f.Source = one.Name
+	if log = sourceLog(cfg, source, log); several {
+		opts.Source = source.Name
 	}
-	if err := start.PassUnused(context.Background(), one, f, log); err != nil {
+	if err := start.PassUnused(context.Background(), source, opts, log); err != nil {
 		return nil, err
 	}
-	switch err := f.CheckStart(one); {
+	switch err := opts.CheckStart(source); {
 	case errors.As(err, new(setup.ConfigError)): // neither a file nor source.start
-		elsewhere := start.CheckOtherStores(context.Background(), one, f, start.OtherStoresTimeout)
-		return nil, completeHint(cmp.Or(elsewhere, err), f)
+		elsewhere := start.CheckOtherStores(context.Background(), source, opts, start.OtherStoresTimeout)
+		return nil, completeHint(cmp.Or(elsewhere, err), opts)
 	case err != nil && !several:
-		return nil, completeHint(err, f)
+		return nil, completeHint(err, opts)
 	}
-	named := prometheus.WrapRegistererWith(prometheus.Labels{"source": one.Name}, reg)
-	named.MustRegister(buildInfo())
-	runner := advisingRunner{reloader.Add(one, f, log), f}
+	sourceReg := prometheus.WrapRegistererWith(prometheus.Labels{"source": source.Name}, reg)
+	sourceReg.MustRegister(buildInfo())
+	runner := advisingRunner{reloader.Add(source, opts, log), opts}
 	m, err := fleet.New(fleet.Options{
-		Name: one.Name, Registerer: named, Logger: log,
-		Exit: !several || cfg.OnHalt == config.OnHaltExit || f.DryRun || f.UntilCaughtUp,
+		Name: source.Name, Registerer: sourceReg, Logger: log,
+		Exit: !several || cfg.OnHalt == config.OnHaltExit || opts.DryRun || opts.UntilCaughtUp,
 		Open: func(reg prometheus.Registerer) (fleet.Runner, error) { return runner, runner.Open(reg) },
 	})
-	named.MustRegister(&report.Gauge{Status: m.Status}, app.CertificateGauges{Runner: runner.Runner})
+	sourceReg.MustRegister(&report.Gauge{Status: m.Status}, app.CertificateGauges{Runner: runner.Runner})
 	return m, err
 }
 
 // limitMemory sets the garbage collector's limit from what the configuration allows to be held, unless the environment sets it.
 func limitMemory(cfg *config.Config) {
 	const (
-		base = 20 << 20 // code, stacks, connection buffers and one request per broker being encoded
-		more = 2 << 20  // of each further source: connections and their buffers
+		base      = 20 << 20 // code, stacks, connection buffers and one request per broker being encoded
+		perSource = 2 << 20  // of each further source: connections and their buffers
 
-		moreAudit = 1700 << 10 // of each further audit: its binlog reader and connections
+		perAudit = 1700 << 10 // of each further audit: its binlog reader and connections
 	)
-	limit := base + int64(cfg.Limits.Buffer) + more*int64(max(len(cfg.Sources)-1, 0))
+	limit := base + int64(cfg.Limits.Buffer) + perSource*int64(max(len(cfg.Sources)-1, 0))
 	if cfg.Audit.Enabled {
-		limit += moreAudit * int64(max(len(cfg.Sources)-1, 0))
+		limit += perAudit * int64(max(len(cfg.Sources)-1, 0))
 	}
 	if cfg.Tracing.Enabled {
 		limit += setup.TracingMemory
