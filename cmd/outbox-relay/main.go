@@ -1,4 +1,7 @@
 // Command outbox-relay publishes the rows of MySQL outbox tables to Kafka.
+//
+// To follow a row, start at cli.run, which creates a fleet.Member for each source. The member restarts its app.Runner
+// after a failure, the runner replaces its relay.Relay at a reload, and the relay publishes the rows.
 package main
 
 import (
@@ -9,6 +12,7 @@ import (
 )
 
 func main() {
+	// Many components log in to MySQL and retry. Without a shared backoff, a wrong password could get the account locked.
 	mysqlconn.EnableBackoff()
 
 	code, err := execute(os.Args[1:], os.Stdout, os.Stderr)

@@ -66,6 +66,7 @@ on_halt: exit, --until-caught-up or --dry-run. Otherwise it waits for you to res
 			if timeout > 0 && !opts.UntilCaughtUp {
 				return usageError{errors.New("--timeout needs --until-caught-up")}
 			}
+
 			a.dryRun = opts.DryRun
 			if opts.DryRun {
 				opts.Sink = setup.SinkStdout
@@ -73,6 +74,7 @@ on_halt: exit, --until-caught-up or --dry-run. Otherwise it waits for you to res
 			return a.run(opts, timeout, func() (*config.Config, error) { return a.loadForRun(opts, assumed) })
 		},
 	}
+
 	flags := c.Flags()
 	flags.StringVar((*string)(&opts.Sink), "sink", "kafka",
 		`where to send the records: kafka, or stdout as JSON lines. A stdout run has its
@@ -98,6 +100,7 @@ func (a *cli) loadForRun(opts setup.RunOptions, assumed []string) (*config.Confi
 	if err != nil {
 		return nil, err
 	}
+
 	cfg.Source.AssumeColumns = slices.Concat(cfg.Source.AssumeColumns, assumed)
 	for i, s := range cfg.Sources {
 		cfg.Sources[i].AssumeColumns = slices.Concat(s.AssumeColumns, assumed)
@@ -105,16 +108,20 @@ func (a *cli) loadForRun(opts setup.RunOptions, assumed []string) (*config.Confi
 	return cfg, nil
 }
 
-// run builds the relay and its HTTP server and runs them until a signal, a halt or an error.
+// run builds a relay for each source and the HTTP server, and runs them until a signal, a halt or an error. load reads
+// the configuration, at the start and again at each reload.
 func (a *cli) run(opts setup.RunOptions, timeout timeLimit, load func() (*config.Config, error)) error {
+	// SIGHUP would kill the process, so it is caught first. A signal that arrives during the start waits in the channel.
 	hangups := make(chan os.Signal, 1)
-	if !opts.DryRun { // a dry run ends with its terminal
+	if !opts.DryRun { // a dry run should end when its terminal closes
 		signal.Notify(hangups, syscall.SIGHUP)
 	}
+
 	cfg, err := a.loadForStart(opts, load)
-	if cfg == nil || err != nil {
+	if cfg == nil || err != nil { // both are nil if a signal has interrupted the wait for a file
 		return err
 	}
+
 	log := a.logger(cfg)
 	sources := cfg.Each()
 	opts.Flags, _ = a.configFlags(cfg)
@@ -126,6 +133,7 @@ func (a *cli) run(opts setup.RunOptions, timeout timeLimit, load func() (*config
 
 	ctx, cancel := signalContext(log)
 	defer cancel()
+
 	release, revision := buildVersion()
 	httpOpts := httpOptions(cfg.HTTP, log)
 	httpOpts.Gatherer, httpOpts.Version = reg, release
@@ -137,6 +145,8 @@ func (a *cli) run(opts setup.RunOptions, timeout timeLimit, load func() (*config
 		return err
 	}
 	defer stopTracing()
+
+	// Create the relays. None of them runs yet.
 	reloader := app.NewReloader(cfg, log, &a.level, reg)
 	var members []*fleet.Member
 	var journals []*report.Journal
@@ -149,6 +159,8 @@ func (a *cli) run(opts setup.RunOptions, timeout timeLimit, load func() (*config
 		members, journals = append(members, m), append(journals, journal)
 		httpOpts.Relays = append(httpOpts.Relays, journaled{m, journal})
 	}
+
+	// The HTTP server starts before the relays, so that it can report on a relay that is still waiting for its servers.
 	probe := app.NewPodProbe(reloader)
 	httpOpts.PodReady = probe.Ready
 	go probe.Run(ctx)
@@ -166,12 +178,15 @@ func (a *cli) run(opts setup.RunOptions, timeout timeLimit, load func() (*config
 			return err
 		}
 	}
+
 	go systemd.Notify(ctx, members, log)
 	log.Info("outbox-relay starts", "name", cfg.Name, "version", release, "commit", revision, "http", address,
 		"sources", len(sources), "config", describeFile(cfg), "checkpoint", describeCheckpoint(cfg, opts))
 	if opts.DryRun {
 		log.Info("dry run: nothing is published, and the checkpoint is kept in memory only")
 	}
+
+	// Start the background tasks. Each defer starts its task here, and stops the task when run returns.
 	for _, journal := range journals {
 		go journal.Run(ctx) // nothing waits for it, because the status of a frozen relay may never return
 	}
@@ -184,9 +199,12 @@ func (a *cli) run(opts setup.RunOptions, timeout timeLimit, load func() (*config
 			log.Warn("cannot serve systemctl reload", "err", err)
 		}
 	})()
+
+	// Rows are published during this call, which blocks until every relay has ended.
 	if err = runWithin(ctx, timeout, members); errors.Is(err, relay.ErrFrozen) {
-		exitAfter(time.Second, log) // what follows may be frozen too
+		exitAfter(time.Second, log) // the rest of the shutdown may be frozen too
 	}
+
 	systemd.PauseBeforeExit(ctx, err, log)
 	log.Info("outbox-relay ends")
 	if err == nil && opts.UntilCaughtUp && ctx.Err() != nil {
@@ -213,7 +231,7 @@ func serve(server *httpd.Server, log *slog.Logger) {
 	}
 }
 
-// advisingRunner gives the commands in a relay's error the flags of its source.
+// advisingRunner adds the flags of its source to the commands that a relay's error suggests.
 type advisingRunner struct {
 	*app.Runner
 
@@ -249,7 +267,7 @@ func sourceLog(cfg, source *config.Config, log *slog.Logger) *slog.Logger {
 	return log.With("source", source.Name)
 }
 
-// member creates the relay of one source. With several sources, one that fails is restarted while the others continue.
+// member creates the relay of one source, without starting it. cfg is the configuration of the whole process.
 func member(
 	cfg, source *config.Config, opts setup.RunOptions, reloader *app.Reloader, log *slog.Logger,
 	reg prometheus.Registerer,
@@ -258,21 +276,28 @@ func member(
 	if log = sourceLog(cfg, source, log); several {
 		opts.Source = source.Name
 	}
+
 	if err := start.PassUnused(context.Background(), source, opts, log); err != nil {
 		return nil, err
 	}
+
+	// Report the mistakes that can be found without a server now. With several sources, however, one unusable checkpoint
+	// file must not keep the other sources from starting.
 	switch err := opts.CheckStart(source); {
-	case errors.As(err, new(setup.ConfigError)): // neither a file nor source.start
+	case errors.As(err, new(setup.ConfigError)): // there is neither a checkpoint file nor source.start
+		// If the checkpoint is in another store, the advice to set source.start would be wrong.
 		elsewhere := start.CheckOtherStores(context.Background(), source, opts, start.OtherStoresTimeout)
 		return nil, completeHint(cmp.Or(elsewhere, err), opts)
 	case err != nil && !several:
 		return nil, completeHint(err, opts)
 	}
+
 	sourceReg := prometheus.WrapRegistererWith(prometheus.Labels{"source": source.Name}, reg)
 	sourceReg.MustRegister(buildInfo())
 	runner := advisingRunner{reloader.Add(source, opts, log), opts}
 	m, err := fleet.New(fleet.Options{
 		Name: source.Name, Registerer: sourceReg, Logger: log,
+		// A failed source is restarted inside the process only so that the other sources can continue.
 		Exit: !several || cfg.OnHalt == config.OnHaltExit || opts.DryRun || opts.UntilCaughtUp,
 		Open: func(reg prometheus.Registerer) (fleet.Runner, error) { return runner, runner.Open(reg) },
 	})
@@ -280,13 +305,13 @@ func member(
 	return m, err
 }
 
-// limitMemory sets the garbage collector's limit from what the configuration allows to be held, unless the environment sets it.
+// limitMemory sets the garbage collector's memory limit to what the configuration needs, unless GOMEMLIMIT is set.
 func limitMemory(cfg *config.Config) {
 	const (
 		base      = 20 << 20 // code, stacks, connection buffers and one request per broker being encoded
-		perSource = 2 << 20  // of each further source: connections and their buffers
+		perSource = 2 << 20  // for each further source: connections and their buffers
 
-		perAudit = 1700 << 10 // of each further audit: its binlog reader and connections
+		perAudit = 1700 << 10 // for each further audit: its binlog reader and connections
 	)
 	limit := base + int64(cfg.Limits.Buffer) + perSource*int64(max(len(cfg.Sources)-1, 0))
 	if cfg.Audit.Enabled {
@@ -311,15 +336,17 @@ func cleansUp(source *config.Config) bool {
 	})
 }
 
-// limitProcessors gives each source one processor, unless the environment sets their number. Its goroutines then hand
-// records on without waking another thread, and find them in their core's caches. Each audit gets one more, because
-// records would otherwise wait for the time slices of its passes.
+// limitProcessors gives each source one processor, unless GOMAXPROCS is set. A source's goroutines then pass records to
+// each other without waking another thread, and find the records in their core's caches. Each audit gets one more
+// processor, because records would otherwise wait for the time slices of the audit's passes.
 func limitProcessors(cfg *config.Config) {
 	n := max(len(cfg.Sources), 1)
 	if cfg.Audit.Enabled {
 		n *= 2
 	}
-	if os.Getenv("GOMAXPROCS") == "" && n < runtime.GOMAXPROCS(0) { // a call that changes nothing would still end the runtime's own following of the container's limit
+
+	// Any call that sets GOMAXPROCS stops the runtime from following the container's CPU limit, so avoid a needless one.
+	if os.Getenv("GOMAXPROCS") == "" && n < runtime.GOMAXPROCS(0) {
 		runtime.GOMAXPROCS(n)
 	}
 }
