@@ -1,7 +1,7 @@
-// Package fleet runs several relays in one process, each with a source, a checkpoint and a lock of its own.
+// Package fleet runs several relays in one process, each with its own source, checkpoint and leader lease.
 //
-// They share the process and nothing else: one that halts, waits or fails touches no other. One that fails is made anew after a while, as a
-// supervisor would start a process again. The package knows nothing of configurations, sources and sinks.
+// A relay that halts, waits or fails does not affect the others. A failed relay is created again after a delay, as a
+// supervisor would restart a process. The package knows nothing about configurations, sources or sinks.
 package fleet
 
 import (
@@ -19,7 +19,7 @@ import (
 	"outbox-relay/relay"
 )
 
-// Runner is a relay. *relay.Relay is one.
+// Runner is what a Member runs. *relay.Relay implements it.
 type Runner interface {
 	Run(ctx context.Context) error
 	Status() relay.Status
@@ -27,37 +27,39 @@ type Runner interface {
 	Resume(ctx context.Context) (string, error)
 }
 
-// Options configure a Member. All are required but Logger.
+// Options configure a Member. All fields except Logger are required.
 type Options struct {
 	Name string
-	// Open makes a relay that has not run; it is called again after each failure. What it registers goes when the next one is made.
+	// Open creates a relay that has not run yet. It is called again after each failure. The metrics that it registers
+	// with reg are unregistered before the next call.
 	Open func(reg prometheus.Registerer) (Runner, error)
-	// Exit ends the process with the first failure instead of trying again.
+	// Exit makes Run return at this member's first failure, instead of restarting the member.
 	Exit       bool
 	Registerer prometheus.Registerer
 	Logger     *slog.Logger
 }
 
-// Member is one relay of the process, through all its failures. Its methods but Run are safe for concurrent use.
+// Member supervises one relay, and replaces that relay when it fails. Its exported methods are safe for concurrent use.
 type Member struct {
 	opts      Options
 	createdAt time.Time
 	metrics   *relay.Registrations
 
+	// mu guards the fields below. Only New and the goroutine of run change them.
 	mu      sync.Mutex
-	relay   Runner // the present one, or the one that failed; nil if none could be made
-	failure error  // why there is none at work; nil while there is
+	relay   Runner // the running relay, or the one that failed; nil if none could be created
+	failure error  // why no relay is running; nil while one is
 }
 
 // Backoff after failures.
 const (
 	minRestartDelay = time.Second
 	maxRestartDelay = time.Minute
-	// resetBackoffAfter is after how long without a failure the next one counts as the first.
+	// resetBackoffAfter is how long a relay must run before its next failure counts as the first one.
 	resetBackoffAfter = 5 * time.Minute
 )
 
-// New makes a member. It starts nothing. The first relay is made at once, so that what is wrong with its options shows.
+// New creates a member, and starts nothing. It opens the first relay at once, so that invalid options are reported now.
 func New(o Options) (*Member, error) {
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
@@ -66,13 +68,14 @@ func New(o Options) (*Member, error) {
 	return m, m.open()
 }
 
-// open makes the next relay.
+// open creates the next relay.
 func (m *Member) open() error {
 	if m.metrics != nil {
 		m.metrics.UnregisterAll()
 	}
 	m.metrics = &relay.Registrations{Registerer: m.opts.Registerer}
 	r, err := m.opts.Open(m.metrics)
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.failure = err
@@ -82,18 +85,19 @@ func (m *Member) open() error {
 	return err
 }
 
-// Run runs all members until ctx ends, which is the wish to stop, or until one ends that may not be made anew; then it stops the others. It returns nil or
-// the first such error, once all have ended.
+// Run runs all members until ctx ends, or until a member returns an error after which it is not restarted. Such an
+// error stops the other members too. Run waits for all members to end, and returns the first error.
 func Run(ctx context.Context, members []*Member) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	var (
 		wg    sync.WaitGroup
 		once  sync.Once
 		cause error
 	)
 	for _, m := range members {
-		wg.Go(func() { // ends with ctx, or with an error that ends it
+		wg.Go(func() {
 			if err := m.run(ctx); err != nil {
 				once.Do(func() { cause = err })
 				cancel()
@@ -104,19 +108,24 @@ func Run(ctx context.Context, members []*Member) error {
 	return cause
 }
 
+// run runs the member's relay, and restarts it after each failure.
 func (m *Member) run(ctx context.Context) error {
 	for failures := 0; ; {
 		began := time.Now()
 		err := m.runOnce(ctx)
+		// ErrActive means that the user asked not to wait as a standby. After ErrFrozen, the relay's goroutines may never
+		// end, so only a new process can recover.
 		if err == nil || m.opts.Exit || errors.Is(err, relay.ErrActive) || errors.Is(err, relay.ErrFrozen) ||
 			ctx.Err() != nil {
 			return err
 		}
+
 		if time.Since(began) > resetBackoffAfter {
 			failures = 0
 		}
 		failures++
 		wait := backoff.Delay(failures, minRestartDelay, maxRestartDelay)
+
 		m.mu.Lock()
 		m.failure = err
 		m.mu.Unlock()
@@ -127,7 +136,7 @@ func (m *Member) run(ctx context.Context) error {
 	}
 }
 
-// runOnce runs the relay that New or the failure before has left, or a new one.
+// runOnce runs the relay that New created. After a failure, it creates another relay first.
 func (m *Member) runOnce(ctx context.Context) error {
 	m.mu.Lock()
 	failure := m.failure
@@ -140,37 +149,40 @@ func (m *Member) runOnce(ctx context.Context) error {
 	return m.relay.Run(ctx)
 }
 
-// CauseFailed is the cause of a member whose relay failed and is made anew soon.
+// CauseFailed is the cause of a member whose relay has failed and will be restarted soon.
 const CauseFailed relay.Cause = "failed"
 
-// Status is that of the relay at work, or tells why there is none.
+// Status returns the status of the relay. After a failure, the status reports that failure and the pending restart.
 func (m *Member) Status() relay.Status {
 	m.mu.Lock()
 	r, failure := m.relay, m.failure
 	m.mu.Unlock()
+
 	var s relay.Status
 	if r != nil {
 		s = r.Status()
 	} else {
 		s = relay.Status{Name: m.opts.Name, Role: relay.RoleStandby, StartedAt: m.createdAt}
 	}
+
 	if failure != nil {
 		s.Ready, s.Cause, s.Reason = false, CauseFailed, "restarting after an error: "+relay.Sentence(failure)
 		s.LastError = relay.Sentence(failure)
 		restarting := problem.From(problem.SourceFailed, failure).After("restarting after an error: ")
 		restarting.Blocks = true
+		// The failed relay's last status may list other reasons why nothing is published. The failure replaces those.
 		others := slices.DeleteFunc(slices.Clone(s.Problems), func(p problem.Problem) bool { return p.Blocks })
 		s.Problems = problem.List(s.Name, append(others, restarting))
 	}
 	return s
 }
 
-// Pause pauses the relay at work.
+// Pause pauses the running relay.
 func (m *Member) Pause(ctx context.Context) (string, error) {
 	return m.control(func(r Runner) (string, error) { return r.Pause(ctx) })
 }
 
-// Resume ends a pause of the relay at work.
+// Resume resumes the running relay after a pause.
 func (m *Member) Resume(ctx context.Context) (string, error) {
 	return m.control(func(r Runner) (string, error) { return r.Resume(ctx) })
 }
@@ -197,7 +209,7 @@ func (m *Member) Retry(ctx context.Context, position string) (string, error) {
 	})
 }
 
-// SkipTopic gives up the rows that wait for a stalled topic; see relay.Relay.SkipTopic.
+// SkipTopic discards the rows that wait for a stalled topic; see relay.Relay.SkipTopic.
 func (m *Member) SkipTopic(ctx context.Context, topic string, deadLetter bool) (string, error) {
 	return m.control(func(r Runner) (string, error) {
 		s, ok := r.(relay.TopicSkipper)
@@ -219,6 +231,7 @@ func (m *Member) Dismiss(ctx context.Context, id string) (string, error) {
 	})
 }
 
+// control applies an operator's request to the running relay. It refuses the request while a restart is pending.
 func (m *Member) control(do func(Runner) (string, error)) (string, error) {
 	m.mu.Lock()
 	r, failure := m.relay, m.failure
