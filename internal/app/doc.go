@@ -1,6 +1,9 @@
-// Package app is the running process. It wires a relay for each source, runs and reloads them, and responds to probes.
-// Start reading at RelayOptions.
+// Package app assembles, runs and reloads a relay for each source, and responds to probes. Read it in this order:
 //
-// The packages below it serve the commands too. Each imports only those before it: setup, history, start, check, edit
-// and operate.
+//   - RelayOptions (wire*.go) turns the configuration of one source into the options of a relay.Relay.
+//   - Runner (runner*.go) runs that relay. A relay's rules never change, so new rules need a new relay.
+//   - Reloader (reload*.go) checks a new configuration, and tells the runners to replace their relays.
+//
+// The commands use the subpackages too. Each subpackage imports only those before it in this list: authtoken, setup,
+// inspect, start, check, edit and operate.
 package app

@@ -31,7 +31,7 @@ import (
 var (
 	// ruleKeys are the keys for which a reload replaces the relay.
 	ruleKeys = regexp.MustCompile(`^(tables|poison|sources\[\d+\]\.tables)\b`)
-	// harmlessKeys change without that. source.start is often removed after the first start.
+	// harmlessKeys may change without replacing the relay. source.start is often removed after the first start.
 	harmlessKeys = regexp.MustCompile(`^(log\.level|source\.start|sources\[\d+\]\.start)$`)
 	ruleIndex    = regexp.MustCompile(`tables\[\d+\]`)
 )
@@ -39,9 +39,10 @@ var (
 // reloadCheckTimeout bounds the check of new rules against the servers.
 const reloadCheckTimeout = 2 * time.Minute
 
-// Reloader applies a changed configuration to the relays of a process.
+// Reloader applies a changed configuration to the relays of a process. It checks the new rules of all sources before it
+// replaces any relay, so a mistake in the file leaves every relay running as it was.
 type Reloader struct {
-	startCfg *config.Config
+	startCfg *config.Config // the configuration with which the process started
 	log      *slog.Logger
 	level    *slog.LevelVar
 	runners  []*Runner
@@ -50,8 +51,8 @@ type Reloader struct {
 	audits   *audit.Group // nil with one source
 
 	reloads    *prometheus.CounterVec
-	inProgress prometheus.Gauge // status --wait reads it
-	reloading  sync.Mutex
+	inProgress prometheus.Gauge                // status --wait reads it
+	reloading  sync.Mutex                      // held throughout Reload, so that reloads take turns
 	failure    atomic.Pointer[problem.Problem] // why the last reload failed; nil if it did not
 }
 
@@ -79,6 +80,7 @@ func NewReloader(cfg *config.Config, log *slog.Logger, level *slog.LevelVar, reg
 		}
 		return 1
 	})
+	// Create both series now, so that they are exported as 0 before the first reload.
 	r.reloads.WithLabelValues("success")
 	r.reloads.WithLabelValues("failure")
 	reg.MustRegister(r.reloads, r.inProgress, successful)
@@ -126,14 +128,18 @@ func (r *Reloader) Reload(ctx context.Context, load func() (*config.Config, erro
 	if err == nil {
 		changed, err = r.checkChanges(ctx, cfg)
 	}
+
 	if ctx.Err() != nil {
+		// The process is stopping. A check that was interrupted says nothing about the configuration.
 		return ctx.Err()
 	}
 	if err != nil {
 		r.reportFailure(r.log, err)
 		return err
 	}
-	r.failure.Store(nil) // first, because a runner may still revert
+
+	// Clear the last failure first, because a runner that reverts to its old rules stores a new failure.
+	r.failure.Store(nil)
 	var wg sync.WaitGroup
 	for _, runner := range r.runners {
 		if source := changed[runner]; source != nil {
@@ -147,11 +153,14 @@ func (r *Reloader) Reload(ctx context.Context, load func() (*config.Config, erro
 	case r.reloaded <- struct{}{}:
 	default:
 	}
+
+	// The message appears if either the old or the new log level allows it.
 	var level slog.Level
 	_ = level.UnmarshalText([]byte(cfg.Log.Level)) // checked by config
 	r.level.Set(min(level, r.level.Level()))
 	r.log.Info("configuration reloaded", "rules_changed", len(changed) > 0, "log_level", cfg.Log.Level)
 	r.level.Set(level)
+
 	r.reloads.WithLabelValues("success").Inc()
 	if failure := r.failure.Load(); failure != nil {
 		return errors.New(failure.Line())
@@ -159,6 +168,7 @@ func (r *Reloader) Reload(ctx context.Context, load func() (*config.Config, erro
 	return nil
 }
 
+// reportFailure logs and counts a failed reload, and keeps the error for the status.
 func (r *Reloader) reportFailure(log *slog.Logger, err error) {
 	log.Error("reload failed; the previous configuration keeps running", "err", relay.Sentence(err))
 	failure := problem.From(problem.ReloadFailed, err)
@@ -167,7 +177,7 @@ func (r *Reloader) reportFailure(log *slog.Logger, err error) {
 	r.reloads.WithLabelValues("failure").Inc()
 }
 
-// checkChanges checks cfg and returns the new configuration of each runner whose rules differ.
+// checkChanges checks cfg against the servers, and returns the new configuration of each runner whose rules differ.
 func (r *Reloader) checkChanges(ctx context.Context, cfg *config.Config) (map[*Runner]*config.Config, error) {
 	needRestart := slices.DeleteFunc(config.Changes(r.startCfg, cfg), func(key string) bool {
 		return ruleKeys.MatchString(key) || harmlessKeys.MatchString(key)
@@ -176,6 +186,7 @@ func (r *Reloader) checkChanges(ctx context.Context, cfg *config.Config) (map[*R
 		return nil, problem.Wrap(fmt.Errorf("these keys need a restart: %s", strings.Join(needRestart, ", ")),
 			problem.Do("restart the relay, or change them back and reload"))
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, reloadCheckTimeout)
 	defer cancel()
 	changed := map[*Runner]*config.Config{}
@@ -184,6 +195,7 @@ func (r *Reloader) checkChanges(ctx context.Context, cfg *config.Config) (map[*R
 			changed[runner] = source
 		}
 	}
+
 	checkedElsewhere := sourcesCheckedElsewhere(changed)
 	var g errgroup.Group
 	for runner, source := range changed {
@@ -203,13 +215,14 @@ func (r *Reloader) checkChanges(ctx context.Context, cfg *config.Config) (map[*R
 	return changed, g.Wait()
 }
 
-// retryHalt restarts a relay from a halt that it does not retry by itself. The cause may have been outside the rules,
-// such as a topic's size limit.
+// retryHalt restarts a halted relay whose rules have not changed, unless the relay retries the halt by itself. The
+// operator may have removed a cause outside the rules, such as a topic's size limit.
 func (r *Runner) retryHalt(ctx context.Context) {
 	st := r.Status()
 	if st.Halt == nil || st.Halt.Retrying {
 		return
 	}
+
 	err := r.canRestart(ctx)
 	if st.Halt.PoisonReason == "" && (st.Sink.InFlightRecords > 0 || st.Stall != nil) {
 		err = errors.New("earlier rows still wait for Kafka, and the source may not have them again")
@@ -218,6 +231,7 @@ func (r *Runner) retryHalt(ctx context.Context) {
 		r.log.Warn("not retrying the halt", "err", relay.Sentence(err))
 		return
 	}
+
 	r.log.Info("retrying the halt")
 	r.replace(r.config())
 }
@@ -234,8 +248,8 @@ func kafkaUnusable(i preflight.Item) bool {
 	return (i.ID.Is(checks.Kafka, checks.Topics) || i.ID.Is(checks.Kafka, checks.Brokers)) && i.State != preflight.OK
 }
 
-// sameFinding reports whether two checks found the same. A finding about a rule may have moved to another index. The
-// details of other findings hold figures that change.
+// sameFinding reports whether two runs of the checks found the same thing. Details are compared only for a finding
+// about a rule, and without the rule's index, which an edit may have moved. Other details contain figures that vary.
 func sameFinding(a, b preflight.Item) bool {
 	if a.ID != b.ID || a.State != b.State || a.Area != b.Area { // the area tells servers apart
 		return false
@@ -244,11 +258,12 @@ func sameFinding(a, b preflight.Item) bool {
 	return !aboutRule || ruleIndex.ReplaceAllString(a.Detail, "") == ruleIndex.ReplaceAllString(b.Detail, "")
 }
 
-// checkRules returns the failures that the check command finds with cfg but not with the running configuration.
+// checkRules returns an error unless the relay can switch to cfg now. It runs the checks of the check command.
 func (r *Runner) checkRules(ctx context.Context, cfg *config.Config) error {
 	if err := r.canRestart(ctx); err != nil {
 		return err
 	}
+
 	report, err := check.Run(ctx, cfg, r.flags)
 	if err != nil {
 		return err
@@ -257,7 +272,7 @@ func (r *Runner) checkRules(ctx context.Context, cfg *config.Config) error {
 		return problem.Wrap(errors.New("cannot compare the rules with the tables"),
 			problem.Do("reload when MySQL responds"))
 	}
-	// The topics would be unchecked, and the rows in flight could be published under both sets of rules.
+	// Without Kafka, the topics would be unchecked, and the rows in flight could be published under both sets of rules.
 	if r.flags.Sink == setup.SinkKafka && slices.ContainsFunc(report.Items, kafkaUnusable) {
 		return problem.Wrap(errors.New("cannot compare the rules with the topics"),
 			problem.Do("reload when Kafka responds"))
@@ -265,6 +280,8 @@ func (r *Runner) checkRules(ctx context.Context, cfg *config.Config) error {
 	if report.Count(preflight.Failed) == 0 {
 		return ctx.Err()
 	}
+
+	// A check that also fails with the running configuration is not the fault of the new rules, and must not block them.
 	running, err := check.Run(ctx, r.config(), r.flags)
 	if err != nil {
 		return err

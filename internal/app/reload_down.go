@@ -12,8 +12,8 @@ import (
 // derivedKeys differ between sources with the same rules, because their defaults contain the relay's name.
 var derivedKeys = regexp.MustCompile(`\.(debezium\.topic_prefix|cloudevents\.source)$`)
 
-// sourcesCheckedElsewhere returns the runners whose server is down, and whose new rules are checked on another source.
-// Rules that do not fit a server when it is back halt that source, as they would after a restart.
+// sourcesCheckedElsewhere returns the runners whose server is down, but whose new rules are checked on another source.
+// If those rules turn out not to fit the server when it is back, that source halts, as it would after a restart.
 func sourcesCheckedElsewhere(changed map[*Runner]*config.Config) map[*Runner]bool {
 	var down []*Runner
 	var checked []*config.Config
@@ -24,6 +24,7 @@ func sourcesCheckedElsewhere(changed map[*Runner]*config.Config) map[*Runner]boo
 			checked = append(checked, cfg)
 		}
 	}
+
 	found := map[*Runner]bool{}
 	for _, runner := range down {
 		found[runner] = slices.ContainsFunc(checked, func(cfg *config.Config) bool { return sameRules(cfg, changed[runner]) })

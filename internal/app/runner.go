@@ -21,48 +21,55 @@ import (
 	"outbox-relay/relay"
 )
 
-// Runner runs the relay of one source, and replaces it when the rules change. Open and Run belong to one goroutine.
-// The other methods are safe for concurrent use after the first Open.
+// Runner runs the relay of one source, and replaces that relay when the rules change. One goroutine at a time may call
+// Open and Run. The other methods are safe for concurrent use after the first Open.
+//
+// At a reload, replace stores the new configuration and cancels the relay with relay.ErrReload. The relay drains and
+// saves its checkpoint, but keeps the leader lease and the open store. runRelay then creates the next relay, which
+// inherits both, so no standby takes over in between.
 type Runner struct {
-	location     string // of its checkpoint; empty unless it publishes to Kafka
-	entry        string // its name in sources, or empty
+	location     string // where the checkpoint is stored; empty unless the relay publishes to Kafka
+	entry        string // the source's name in the list sources, or empty without that list
 	flags        setup.RunOptions
 	log          *slog.Logger
 	metrics      *relay.Registrations
-	reportRevert func(error)                       // reports that reloaded rules could not start
+	reportRevert func(error)                       // reports that the reloaded rules could not start
 	reloadError  *atomic.Pointer[problem.Problem]  // why the process's last reload failed; holds nil if it did not
 	overlaps     atomic.Pointer[[]problem.Problem] // warnings about tables that other sources read too
 	misfits      atomic.Pointer[[]problem.Problem] // the tables that do not fit; see wireTableChecksLocked
-	tableCount   atomic.Int64                      // how many the rules match
-	takenOver    func() []string                   // see wiring.Relay
+	tableCount   atomic.Int64                      // how many tables the rules match
+	takenOver    func() []string                   // see wiring.Relay.TakenOver
 
 	certificates atomic.Value // the setup.SectionCertificates that WatchCertificates found last
 
+	// mu guards the fields below. Open also holds mu while it sets metrics and flags.Store.
 	mu        sync.Mutex
-	cfg       *config.Config
-	fallback  *config.Config   // the one before the last reload, or nil
-	awaited   inspect.NewNames // the tables that relay reads under their old names
+	cfg       *config.Config   // the configuration that should be running
+	fallback  *config.Config   // the configuration before the last reload, or nil
+	awaited   inspect.NewNames // the tables that the relay reads under their old names
 	relay     *relay.Relay
-	relayCfg  *config.Config          // of relay
-	stopRelay context.CancelCauseFunc // ends the running relay; nil if none runs
+	relayCfg  *config.Config          // what relay was created from; differs from cfg during a reload
+	stopRelay context.CancelCauseFunc // ends the running relay; nil if none is running
 	replaced  chan struct{}           // closed once that relay has been replaced, or Run returns
 }
 
-// Open creates the relay that Run starts with.
+// Open creates the relay that Run starts with. After Run has failed, Open may be called again.
 func (r *Runner) Open(reg prometheus.Registerer) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	r.metrics = &relay.Registrations{Registerer: reg}
 	r.flags.Store = new(checkpoint.Store)
 	return r.openLocked()
 }
 
-// openLocked replaces the relay, which must not be running. mu is held.
+// openLocked creates a relay from r.cfg, in place of the previous relay, which must not be running.
 func (r *Runner) openLocked() error {
-	r.metrics.UnregisterAll()
+	r.metrics.UnregisterAll() // the next relay registers metrics with the same names
 	if r.relayCfg != r.cfg {
-		r.awaited = nil
+		r.awaited = nil // these renames were planned for the previous rules
 	}
+
 	o, err := RelayOptions(r.awaited.WithOldNames(r.cfg), r.flags, r.log, r.metrics)
 	if err != nil {
 		return err
@@ -72,6 +79,7 @@ func (r *Runner) openLocked() error {
 	r.wireRenamesLocked(&o)
 	r.wireTableCountLocked(&o)
 	r.wireTableChecksLocked(&o)
+
 	next, err := relay.New(o)
 	if err == nil {
 		r.relay, r.relayCfg = next, r.cfg
@@ -79,7 +87,7 @@ func (r *Runner) openLocked() error {
 	return err
 }
 
-// Run is relay.Relay.Run across reloads.
+// Run runs the relay, and each relay that replaces it, until one of them ends for a reason other than a reload.
 func (r *Runner) Run(ctx context.Context) error {
 	for {
 		if again, err := r.runRelay(ctx); !again || err != nil {
@@ -88,16 +96,18 @@ func (r *Runner) Run(ctx context.Context) error {
 	}
 }
 
-// runRelay runs the relay and reports whether it has created another. That one must run even after ctx has ended,
-// because it may hold the lease.
+// runRelay runs the current relay, and reports whether it has created a successor. The successor must run even if ctx
+// has ended, because it may have inherited the leader lease, which only its Run releases.
 func (r *Runner) runRelay(ctx context.Context) (again bool, err error) {
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	replaced := make(chan struct{})
 	defer close(replaced)
+
 	r.mu.Lock()
 	r.stopRelay, r.replaced = stop, replaced
 	if r.relayCfg != r.cfg {
+		// A reload came after this relay was created, at a time when replace had no running relay to stop.
 		stop(relay.ErrReload)
 	}
 	r.mu.Unlock()
@@ -109,6 +119,8 @@ func (r *Runner) runRelay(ctx context.Context) (again bool, err error) {
 	r.stopRelay = nil
 	switch {
 	case r.fallback != nil && (errors.Is(err, relay.ErrTables) || errors.As(err, new(setup.ConfigError))):
+		// The reloaded rules passed their checks, but the relay has refused them. A reload must not end the process, so
+		// return to the previous rules. If those fail too, the error is returned.
 		r.cfg, r.fallback = r.fallback, nil
 		r.reportRevert(err)
 	case err != nil || !errors.Is(context.Cause(ctx), relay.ErrReload):
@@ -117,12 +129,14 @@ func (r *Runner) runRelay(ctx context.Context) (again bool, err error) {
 	return true, r.openLocked()
 }
 
-// replace blocks until the relay with the old configuration has drained and saved.
+// replace switches to cfg. If a relay is running, replace blocks until that relay has drained, saved its checkpoint and
+// been replaced.
 func (r *Runner) replace(cfg *config.Config) {
 	r.mu.Lock()
 	r.cfg, r.fallback = cfg, r.cfg
 	stop, replaced := r.stopRelay, r.replaced
 	r.mu.Unlock()
+
 	if stop != nil {
 		stop(relay.ErrReload)
 		<-replaced
@@ -149,11 +163,13 @@ func (r *Runner) current() *relay.Relay {
 	return r.relay
 }
 
-// Status is relay.Relay.Status, with the outcome of the last reload and the overlaps with other sources.
+// Status returns the relay's status, and adds the problems that only the runner knows about, such as a failed reload.
 func (r *Runner) Status() relay.Status {
 	s := r.current().Status()
 	s.Entry, s.Checkpoint.Location = r.entry, r.location
 	own := report.List(&s)
+
+	// Warnings, ReloadError and LastError repeat these problems as text, for clients of earlier releases.
 	more := r.tooManyTables()
 	if overlaps := r.overlaps.Load(); overlaps != nil {
 		more = append(more, *overlaps...)
@@ -167,6 +183,7 @@ func (r *Runner) Status() relay.Status {
 		s.ReloadError, s.LastError = reason, cmp.Or(s.LastError, "the last reload failed: "+reason)
 		more = append(more, report.ReloadFailed(failure.What, failure.Steps...))
 	}
+
 	if misfits := r.misfits.Load(); misfits != nil && len(*misfits) > 0 {
 		s.Warnings = slices.Concat(s.Warnings, problem.Lines(*misfits))
 		s.Problems = problem.List(s.Name, withMisfits(slices.Concat(own, more), *misfits))

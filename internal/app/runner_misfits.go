@@ -25,7 +25,7 @@ const (
 	tableCheckInterval = 5 * time.Second
 )
 
-// wireTableChecksLocked lets a relay without a configuration file check its tables. mu is held.
+// wireTableChecksLocked lets a relay without a configuration file check its tables.
 func (r *Runner) wireTableChecksLocked(o *relay.Options) {
 	cfg, flags, review := r.cfg, r.flags, o.Review
 	if !start.WithoutFile(cfg) {

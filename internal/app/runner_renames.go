@@ -14,16 +14,18 @@ import (
 	"outbox-relay/relay"
 )
 
-// wireRenamesLocked lets the relay of o follow renamed tables. A rule that is ahead of its table's rename runs with the old
-// name, and the relay is replaced once it has passed the rename. mu is held.
+// wireRenamesLocked lets the relay follow renamed tables. A rule may already have a table's new name while the relay
+// has not reached the rename yet. The relay then runs with the old name, and is replaced once it has passed the rename.
 func (r *Runner) wireRenamesLocked(o *relay.Options) {
 	if o.RuleHistory == nil {
 		return
 	}
+
 	cfg, awaited := r.cfg, r.awaited
 	o.RuleHistory.FollowRenames = func(ctx context.Context, c *checkpoint.Checkpoint) error {
 		plan := inspect.PlanRenames(ctx, cfg, c, awaited)
 		if ctx.Err() == nil && !maps.Equal(plan.Awaited(), awaited) {
+			// This relay was created with the wrong names, so its session must not start. Wait until the relay is stopped.
 			r.replaceForRenames(cfg, plan.Awaited())
 			<-ctx.Done()
 		}
@@ -35,6 +37,7 @@ func (r *Runner) wireRenamesLocked(o *relay.Options) {
 		}
 		return plan.BeforeCheckpoint.Follow(ctx, cfg, c, r.log)
 	}
+
 	if len(awaited) == 0 {
 		return
 	}
@@ -47,6 +50,7 @@ func (r *Runner) wireRenamesLocked(o *relay.Options) {
 		}
 	}
 	if cfg.Source.Polls() {
+		// Poll mode has no binlog in which to see the rename.
 		addMonitor(o, func(ctx context.Context) { r.pollForRename(ctx, cfg, awaited) })
 	}
 }
@@ -62,17 +66,18 @@ func (r *Runner) pollForRename(ctx context.Context, cfg *config.Config, awaited 
 	}
 }
 
-// replaceForRenames begins to replace the relay of cfg by one that reads some tables under their old names. It does not block.
+// replaceForRenames begins to replace the relay that was created from cfg. The next relay reads the awaited tables
+// under their old names, and all other tables under the names in its rules. The call does not block.
 func (r *Runner) replaceForRenames(cfg *config.Config, awaited inspect.NewNames) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.cfg == cfg && r.stopRelay != nil { // otherwise a reload is replacing it
+	if r.cfg == cfg && r.stopRelay != nil { // otherwise the relay has ended, or a reload is replacing it
 		r.awaited = awaited
 		r.stopRelay(relay.ErrReload)
 	}
 }
 
-// awaitedRenames lists the rules that are ahead of their tables, since the new name may be misspelled.
+// awaitedRenames returns a warning for each rename that a rule is waiting for, because the new name may be misspelled.
 func (r *Runner) awaitedRenames() (problems []problem.Problem) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

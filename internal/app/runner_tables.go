@@ -17,24 +17,26 @@ import (
 const (
 	// manyTables is the number of tables that the audit reads and the metrics label.
 	manyTables = 1000
-	// How often the tables of patterns are counted, and how soon after an error.
+	// countInterval is how often the tables that match patterns are counted, and countRetry how soon after an error.
 	countInterval, countRetry = 10 * time.Minute, 30 * time.Second
 )
 
-// wireTableCountLocked lets the relay of o count the tables of its rules. mu is held.
+// wireTableCountLocked keeps r.tableCount up to date. Only rules with a pattern need to ask the server.
 func (r *Runner) wireTableCountLocked(o *relay.Options) {
 	cfg, names := r.cfg, setup.NamesOf(r.cfg)
 	r.tableCount.Store(int64(len(names)))
+
 	isPattern := func(t config.Table) bool {
 		return router.TableName{Schema: t.Table.Schema, Name: t.Table.Table}.IsPattern()
 	}
 	if !slices.ContainsFunc(cfg.Tables, isPattern) {
 		return
 	}
+
 	addMonitor(o, func(ctx context.Context) {
 		for wait := time.Duration(0); backoff.Sleep(ctx, wait) == nil; {
 			wait = countRetry
-			// The source's checks report an error.
+			// An error is ignored here, because the checks of the source report it.
 			if tables, err := setup.TablesNow(ctx, cfg, setup.Login(cfg), names); err == nil {
 				r.tableCount.Store(int64(len(tables)))
 				wait = countInterval

@@ -35,7 +35,8 @@ import (
 // DrainTimeout is how long a stop waits for acknowledgements.
 const DrainTimeout = 4 * time.Second
 
-// RelayOptions returns the options of the relay for one source. It opens nothing.
+// RelayOptions returns the options of the relay for one source. It opens nothing: the options contain functions, such
+// as OpenStore, OpenSource and OpenSink, which the relay calls when it needs those components.
 func RelayOptions(
 	cfg *config.Config, flags setup.RunOptions, log *slog.Logger, reg prometheus.Registerer,
 ) (relay.Options, error) {
@@ -43,14 +44,18 @@ func RelayOptions(
 	if err != nil {
 		return relay.Options{}, err
 	}
+
+	// A run that only prints has its own identity, so that it cannot take the lease or move the checkpoint of the relay
+	// that publishes to Kafka.
 	identity := flags.Identity(cfg)
 	lock := lease.New(setup.LeaseOptions(identity, setup.Login(identity), log))
 	if flags.Member != nil {
 		lock.Join(flags.Member)
 	}
-	if !flags.UntilCaughtUp { // Kubernetes removes the name of a pod that is down
+	if !flags.UntilCaughtUp { // Kubernetes removes the DNS name of a pod while the pod is down
 		lock.WaitForNames()
 	}
+
 	host, _ := os.Hostname()
 	o := relay.Options{
 		Name:          cfg.Name,
@@ -76,6 +81,8 @@ func RelayOptions(
 	for _, t := range rules.Tables() {
 		o.Tables = append(o.Tables, t.String())
 	}
+
+	// Choose where the records go, and then where the rows come from. wireMode builds on the options of the sink.
 	if flags.Sink == setup.SinkStdout {
 		wireStdout(&o, cfg, identity, flags)
 	} else {
@@ -97,13 +104,15 @@ func RelayOptions(
 // wireBinlog sets the options of binlog mode. cfg is the run's identity.
 func wireBinlog(o *relay.Options, cfg *config.Config, flags setup.RunOptions) {
 	log, rules := o.Logger, o.Router
-	var servers json.RawMessage
+
+	var servers json.RawMessage // FirstPosition fills it in for FirstServers
 	o.FirstPosition = func(ctx context.Context) (*gtid.Set, error) { return start.First(ctx, cfg, flags, &servers, log) }
 	o.FirstServers = func() json.RawMessage { return servers }
 	o.Origin = setup.OriginOf(cfg)
 	o.StartSnapshot = cfg.Source.Start == config.StartSnapshot
 	o.SnapshotGap = cfg.Source.OnGap == config.PolicySnapshot
 	o.Distance, o.Purged = binlog.Distance, new(purgeWatch).purged
+
 	o.Latest = func(ctx context.Context) (*gtid.Set, error) {
 		return setup.PositionAt(ctx, cfg, config.StartLatest, log)
 	}
@@ -113,6 +122,7 @@ func wireBinlog(o *relay.Options, cfg *config.Config, flags setup.RunOptions) {
 	o.AddedTables = func(ctx context.Context, added []string) ([]string, error) {
 		return setup.AddedTables(ctx, cfg, added)
 	}
+
 	o.OpenSnapshot = func(progress *checkpoint.Snapshot, position *gtid.Set, beforeWait func()) (*snapshot.Reader, error) {
 		return snapshot.New(snapshot.Options{
 			Login: setup.Login(cfg), Addresses: cfg.Source.Addresses, Primary: cfg.Source.ReadFrom == config.ReadFromPrimary,
@@ -128,12 +138,16 @@ func wireBinlog(o *relay.Options, cfg *config.Config, flags setup.RunOptions) {
 	}
 }
 
-// wireKafka sets the store and the sink of a run that publishes. It keeps the open store in store.
+// wireKafka sets the checkpoint store and the sink of a run that publishes to Kafka.
+//
+// OpenStore leaves the open store in *store, where OpenSink finds it. The caller owns that variable, because the relay
+// after a reload inherits the open store and does not call its own OpenStore.
 func wireKafka(o *relay.Options, cfg *config.Config, store *checkpoint.Store, tracer *tracing.Tracer) {
 	log := o.Logger
 	if tracer != nil {
 		o.Trace = tracer.Sampler().Sample
 	}
+
 	o.WatchSink, o.KafkaCluster = true, setup.ClusterOf(cfg).ID
 	o.TopicIDs = &setup.ClusterOf(cfg).Topics
 	o.Wiring.Brokers = cfg.Kafka.Brokers
@@ -148,11 +162,13 @@ func wireKafka(o *relay.Options, cfg *config.Config, store *checkpoint.Store, tr
 	wireMarking(o, cfg)
 	o.Isolation = isolationOptions(cfg)
 	o.RuleHistory = inspect.RuleHistory(cfg)
+
 	o.OpenStore = func() (_ checkpoint.Store, err error) {
 		*store, err = setup.OpenStore(cfg, log)
 		return *store, err
 	}
 	o.OpenSink = func(h relay.SinkHooks, reg prometheus.Registerer) (relay.Sink, error) {
+		// The records and the checkpoint must be in one Kafka transaction, so the sink uses the store's transactional.id.
 		if k, ok := (*store).(*kafkastore.Store); ok && cfg.Kafka.Delivery == config.DeliveryExactlyOnce {
 			return newKafkaSink(cfg, h, k.Coordinator(), log, reg, tracer)
 		}
@@ -160,7 +176,8 @@ func wireKafka(o *relay.Options, cfg *config.Config, store *checkpoint.Store, tr
 	}
 }
 
-// newKafkaSink builds the sink of a session. With the coordinator of the session's store it publishes in transactions.
+// newKafkaSink builds the sink of a session. With a coordinator, the sink publishes in Kafka transactions. Without one,
+// it delivers at least once.
 func newKafkaSink(
 	cfg *config.Config, hooks relay.SinkHooks, coordinator *txn.Coordinator, log *slog.Logger,
 	reg prometheus.Registerer, tracer *tracing.Tracer,
@@ -174,13 +191,14 @@ func newKafkaSink(
 	if setup.Points != nil {
 		o.Step = func(step string) { setup.Points(relay.Point(step)) }
 	}
+
 	if coordinator != nil {
 		return kafkasink.NewTransactional(o, hooks, cfg.Name, cfg.Checkpoint.Topic)
 	}
 	return kafkasink.New(o, hooks)
 }
 
-// addMonitor adds a task to Options.Monitor.
+// addMonitor adds a task to Options.Monitor. The tasks run concurrently while the relay is active.
 func addMonitor(o *relay.Options, task func(context.Context)) {
 	other := o.Monitor
 	o.Monitor = func(ctx context.Context) {

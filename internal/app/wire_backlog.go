@@ -17,7 +17,8 @@ import (
 	"outbox-relay/router"
 )
 
-// pendingRows implements relay.Options.PendingRows. The sweeper lists the rows of its tables, the backlog the others.
+// pendingRows implements relay.Options.PendingRows. The sweeper reports the leftover rows of the tables that it sweeps,
+// and the backlog reports those of the other tables.
 type pendingRows struct {
 	backlog *pendingrows.Backlog
 	sweeper *sweep.Sweeper // nil if no table has one

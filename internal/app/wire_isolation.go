@@ -12,15 +12,16 @@ import (
 	"outbox-relay/router"
 )
 
-// Shares of limits.buffer for the rows of stalled topics: those that the spool cannot take, which come on top of it,
-// and those that are being released, which are part of windowShare.
+// These are the shares of limits.buffer for the rows of stalled topics.
 const (
-	overflowShare = 0.5
-	releaseShare  = 0.125
+	overflowShare = 0.5   // for rows that do not fit into the spool; in addition to limits.buffer
+	releaseShare  = 0.125 // for rows that are being released; part of the in-flight buffer
 )
 
+// isolationOptions returns the options with which the relay sets the rows of stalled topics aside.
 func isolationOptions(cfg *config.Config) *relay.Isolation {
-	second, _ := router.New(setup.Routes(cfg)) // the first has compiled
+	// A Router serves only one goroutine, so this cannot be the pump's. RelayOptions has already compiled the same rules.
+	second, _ := router.New(setup.Routes(cfg))
 	return &relay.Isolation{
 		Limits: hold.Limits{
 			Dir: setup.SpoolDir(cfg), Disk: int64(cfg.Limits.Spool) / 2,
@@ -31,7 +32,8 @@ func isolationOptions(cfg *config.Config) *relay.Isolation {
 	}
 }
 
-// routingFingerprint changes with anything that decides a row's topic or partition, or whether its failure is remembered.
+// routingFingerprint returns a hash of every setting that decides a row's topic or partition, or whether the row's
+// failure is remembered. A checkpoint's account of a stall is valid only under the same fingerprint.
 func routingFingerprint(cfg *config.Config) string {
 	o := setup.Routes(cfg)
 	for _, rule := range o.Rules {

@@ -17,7 +17,7 @@ import (
 	"outbox-relay/relay"
 )
 
-// wireMode applies source.mode to options that are otherwise complete. identity is the run's identity.
+// wireMode applies source.mode to options that are otherwise complete.
 func wireMode(o *relay.Options, cfg, identity *config.Config, flags setup.RunOptions) {
 	if cfg.Source.Polls() {
 		wirePolling(o, cfg, flags)
@@ -27,10 +27,12 @@ func wireMode(o *relay.Options, cfg, identity *config.Config, flags setup.RunOpt
 		o.SharedStore = cfg.Checkpoint.Store != config.StoreFile
 		o.TrickleSaveInterval = trickleSaveInterval(cfg)
 	}
+
 	wireBacklog(o, cfg, wireSweeper(o, cfg, flags))
 	if flags.Sink != setup.SinkStdout {
 		wireDeadLetterBacklog(o, cfg)
 	}
+
 	open := o.OpenStore
 	o.OpenStore = func() (checkpoint.Store, error) {
 		store, err := open()
@@ -41,8 +43,8 @@ func wireMode(o *relay.Options, cfg, identity *config.Config, flags setup.RunOpt
 	}
 }
 
-// modeStore records source.mode in the checkpoint, and refuses a checkpoint of the other mode, or one that
-// start.CheckRules refuses.
+// modeStore records source.mode in each checkpoint that it saves. It refuses to load a checkpoint of the other mode,
+// because the two modes keep their progress in different places. It also applies start.CheckRules.
 type modeStore struct {
 	checkpoint.Store
 
@@ -67,8 +69,8 @@ func (s modeStore) Save(ctx context.Context, c *checkpoint.Checkpoint) error {
 	return s.Store.Save(ctx, &own)
 }
 
-// trickleSaveInterval spares the binlog, to which each save in the MySQL store adds several kilobytes. A user who has
-// shortened checkpoint.interval gets every save.
+// trickleSaveInterval returns how long a relay with few rows may postpone a save, or 0 if it may not. Each save in the
+// MySQL store adds several kilobytes to the binlog. A user who has shortened checkpoint.interval still gets every save.
 func trickleSaveInterval(cfg *config.Config) time.Duration {
 	if cfg.Checkpoint.Store != config.StoreMySQL || cfg.Checkpoint.Interval < time.Second {
 		return 0
@@ -90,6 +92,7 @@ func wirePolling(o *relay.Options, cfg *config.Config, flags setup.RunOptions) {
 	o.OpenPoller = func(hooks pendingrows.Hooks, reg prometheus.Registerer) (*pendingrows.Poller, error) {
 		return pendingrows.New(options, hooks, reg)
 	}
+
 	if probe := o.Probe; probe != nil {
 		var compared atomic.Bool
 		o.Probe = func(ctx context.Context) error {
@@ -100,6 +103,7 @@ func wirePolling(o *relay.Options, cfg *config.Config, flags setup.RunOptions) {
 			return err
 		}
 	}
+
 	o.Wiring.PendingWithoutRule = func(ctx context.Context, c *checkpoint.Checkpoint) (map[string]time.Time, error) {
 		removed := *cfg
 		removed.Tables = setup.RemovedRules(cfg, c) // only those rules know which rows are pending
@@ -118,6 +122,7 @@ func wirePolling(o *relay.Options, cfg *config.Config, flags setup.RunOptions) {
 		return nil, setup.CheckPolledTables(cfg, added)
 	}
 	if options.ReadOnly {
+		// This run marks no rows, so it has no progress to store.
 		o.OpenStore = func() (checkpoint.Store, error) { return &memoryStore{name: cfg.Name}, nil }
 	}
 }

@@ -13,7 +13,8 @@ import (
 
 // purgeWatch implements relay.Options.Purged. It is safe for concurrent use.
 type purgeWatch struct {
-	// lastIntact names the last range of the archive in which reading met no hole, so that it is not read again.
+	// lastIntact is the last GTID set, as a string, that was read from the binlog backup without finding a gap. That set
+	// is not read again.
 	lastIntact atomic.Value
 }
 
@@ -30,8 +31,9 @@ func (w *purgeWatch) purged(ctx context.Context, l binlog.Login, from *gtid.Set)
 	return s.Purged, nil
 }
 
-// unarchived returns the purged transactions that the archive lacks. The heads of its files show a missing one. Only
-// reading shows one that is cut off or damaged, so the files that ctx leaves no time for count as sound.
+// unarchived returns the purged transactions that are missing from the binlog backup. The headers of the files reveal a
+// missing file, but only reading reveals a truncated or damaged one. Files that cannot be read before ctx ends are
+// assumed to be intact.
 func (w *purgeWatch) unarchived(
 	ctx context.Context, l binlog.Login, s *binlog.Server, from *gtid.Set,
 ) (*gtid.Set, error) {
@@ -41,6 +43,7 @@ func (w *purgeWatch) unarchived(
 	if err != nil || w.lastIntact.Load() == needed {
 		return gone, err
 	}
+
 	c, err := mysqlconn.Dial(ctx, l)
 	if err != nil {
 		return nil, err

@@ -16,13 +16,13 @@ import (
 	"outbox-relay/router"
 )
 
-// seededStore is the store of a run that only prints. Until it has a checkpoint of its own, Load returns a copy of the
-// Kafka run's. It never writes to that one.
+// seededStore is the store of a run that only prints. Until that run has saved a checkpoint of its own, Load returns a
+// copy of the Kafka run's checkpoint. It never writes to the Kafka run's store.
 type seededStore struct {
 	checkpoint.Store
 
-	name  string         // of the checkpoint in Store
-	seed  *config.Config // of the Kafka run
+	name  string         // the name under which this run's checkpoint is stored
+	seed  *config.Config // the configuration of the Kafka run
 	saved atomic.Bool
 }
 
@@ -96,7 +96,7 @@ func (noLease) State() relay.LeaseState { return relay.LeaseState{Held: true, Te
 
 func (noLease) Changed() <-chan struct{} { return nil }
 
-// wireStdout sets the store and the sink of a run that prints. identity is that run's identity.
+// wireStdout sets the checkpoint store and the sink of a run that prints its records.
 func wireStdout(o *relay.Options, cfg, identity *config.Config, flags setup.RunOptions) {
 	log := o.Logger
 	if flags.DryRun {
