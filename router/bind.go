@@ -30,16 +30,16 @@ func (b *Binding) Reads(column int) bool { return column == b.id || slices.Conta
 // boundRule is a rule with column indexes in place of names.
 type boundRule struct {
 	*rule
-	when      []boundCondition
-	topic     boundTemplate
-	recent    recentTopics
-	key       boundTemplate
-	value     boundTemplate
-	headers   []boundHeader
-	timestamp int // column index, or -1
-	partition int // column index, or -1
-	debezium  *debezium.Bound
-	event     *boundCloudEvents
+	when        []boundCondition
+	topic       boundTemplate
+	recent      recentTopics
+	key         boundTemplate
+	value       boundTemplate
+	headers     []boundHeader
+	timestamp   int // column index, or -1
+	partition   int // column index, or -1
+	debezium    *debezium.Bound
+	cloudEvents *boundCloudEvents
 
 	partitionKey, subject boundTemplate
 }
@@ -78,7 +78,7 @@ func (r *Router) Bind(t *event.Table) (*Binding, error) {
 		return nil, &NamesError{Table: name.String(), SQL: RowMetadataSQL}
 	}
 	b := &Binding{table: t, name: name.String(), ignore: rules.ignore, policy: rules.policy, id: idColumn(t)}
-	x := &binder{table: t, values: &r.values, name: b.name}
+	x := &binder{table: t, printer: &r.printer, name: b.name}
 	for i := range rules.rules {
 		bound, at := x.bind(&rules.rules[i]), len(b.rules)
 		if len(bound.when) == 1 && bound.when[0].excludesTable() {
@@ -122,13 +122,13 @@ func findColumn(t *event.Table, name string) int {
 
 // binder collects the errors of a table's rules.
 type binder struct {
-	table  *event.Table
-	name   string
-	rule   int
-	errs   []error
-	doubts []Doubt
-	read   []int
-	values *value.Printer
+	table   *event.Table
+	name    string
+	rule    int
+	errs    []error
+	doubts  []Doubt
+	read    []int
+	printer *value.Printer
 }
 
 func (x *binder) bind(in *rule) boundRule {
@@ -146,9 +146,9 @@ func (x *binder) bind(in *rule) boundRule {
 		}
 		out.when = append(out.when, bound)
 	}
-	if in.fixed == "" {
+	if in.fixedTopic == "" {
 		out.topic = x.template("topic", in.topic)
-		out.recent = recentOf(&out.topic)
+		out.recent = newRecentTopics(&out.topic)
 	} else {
 		x.checkConstant("topic", in.topic)
 	}
@@ -172,10 +172,10 @@ func (x *binder) bind(in *rule) boundRule {
 		out.headers = append(out.headers, bound)
 	}
 	if in.debezium != nil {
-		out.debezium = in.debezium.Bind(x.table, x, x.values)
+		out.debezium = in.debezium.Bind(x.table, x, x.printer)
 	}
-	if in.event != nil {
-		out.event = x.cloudEvents(in.event, out.value)
+	if in.cloudEvents != nil {
+		out.cloudEvents = x.cloudEvents(in.cloudEvents, out.value)
 	}
 	if in.timestamp != "" {
 		out.timestamp = x.column("timestamp", in.timestamp)

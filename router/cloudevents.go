@@ -294,7 +294,7 @@ func (w *writer) attribute(a *boundAttribute) (text []byte, ok bool) {
 
 // appendTime appends the event's time: the timestamp column, else the commit (RFC 3339, UTC).
 func (w *writer) appendTime(dst []byte, rule *boundRule) []byte {
-	t := time.UnixMicro(w.commit)
+	t := time.UnixMicro(w.commitMicros)
 	if rule.timestamp >= 0 {
 		t = time.UnixMilli(w.timestamp(rule))
 	}
@@ -303,7 +303,7 @@ func (w *writer) appendTime(dst []byte, rule *boundRule) []byte {
 
 // attributeHeaders adds the headers of binary mode.
 func (w *writer) attributeHeaders(rule *boundRule, noData bool) {
-	e, rec := rule.event, w.rec
+	e, rec := rule.cloudEvents, w.rec
 	add := func(name string, size int) {
 		from := len(rec.buf)
 		rec.buf = rec.buf[:from+size] // keep the text that attribute left there
@@ -335,7 +335,7 @@ func (w *writer) attributeHeaders(rule *boundRule, noData bool) {
 
 // structured renders the value of structured mode, in the JSON event format.
 func (w *writer) structured(rule *boundRule) span {
-	e, rec := rule.event, w.rec
+	e, rec := rule.cloudEvents, w.rec
 	from := len(rec.value)
 	rec.value = append(rec.value, `{"specversion":"`+specVersion+`"`...)
 	w.members(e.before)
@@ -362,7 +362,7 @@ func (w *writer) members(list []boundAttribute) {
 
 // data appends the members datacontenttype and data or data_base64. It appends nothing if the data is NULL.
 func (w *writer) data(rule *boundRule) {
-	e, rec := rule.event, w.rec
+	e, rec := rule.cloudEvents, w.rec
 	before := len(rec.value)
 	rec.value = append(rec.value, e.member...)
 	var m span
@@ -371,8 +371,8 @@ func (w *writer) data(rule *boundRule) {
 	case dataJSON, dataChecked: // rendered in place
 		rec.value = append(rec.value, `,"data":`...)
 		start := len(rec.value)
-		w.swapBuffers(&rule.value)
-		m = w.part("value", &rule.value, rule.tombstone, ReasonNullValue)
+		w.beginValue(&rule.value)
+		m = w.keyOrValue("value", &rule.value, rule.tombstone, ReasonNullValue)
 		rec.buf, rec.value = rec.value, rec.buf
 		if text := rec.value[start:]; e.data == dataChecked && !m.null && !json.Valid(text) {
 			w.badData(rule, errNoJSON)
@@ -380,7 +380,7 @@ func (w *writer) data(rule *boundRule) {
 		}
 	default:
 		start := len(rec.buf)
-		m = w.part("value", &rule.value, rule.tombstone, ReasonNullValue)
+		m = w.keyOrValue("value", &rule.value, rule.tombstone, ReasonNullValue)
 		text := rec.buf[start:]
 		rec.buf = rec.buf[:start]
 		switch {

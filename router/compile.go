@@ -12,23 +12,23 @@ import (
 
 // rule is a validated Rule.
 type rule struct {
-	index     int
-	table     TableName
-	when      []condition
-	topic     template
-	fixed     string // the topic, if the template has no column
-	key       template
-	value     template
-	headers   []header
-	timestamp string
-	zone      *time.Location
-	partition string
-	otherwise string
-	tombstone bool
-	nullKey   bool
-	policy    string
-	debezium  *debezium.Preset // nil for the other presets
-	event     *cloudEvents     // nil for the other presets
+	index       int
+	table       TableName
+	when        []condition
+	topic       template
+	fixedTopic  string // the topic, if the template has no column
+	key         template
+	value       template
+	headers     []header
+	timestamp   string
+	zone        *time.Location
+	partition   string
+	otherwise   string
+	tombstone   bool
+	nullKey     bool
+	policy      string
+	debezium    *debezium.Preset // nil for the other presets
+	cloudEvents *cloudEvents     // nil for the other presets
 
 	partitionKey, subject template
 }
@@ -68,11 +68,11 @@ func compileRule(index int, in Rule) (rule, Faults) {
 		c.fault("debezium", "has no effect without preset: debezium")
 	}
 	if p.name == "cloudevents" {
-		out.event = c.cloudEvents(in, out.table)
+		out.cloudEvents = c.cloudEvents(in, out.table)
 	} else if in.CloudEvents != nil {
 		c.fault("cloudevents", "has no effect without preset: cloudevents")
 	}
-	out.topic, out.fixed = c.topic(in.Topic, p)
+	out.topic, out.fixedTopic = c.topic(in.Topic, p)
 	out.key = c.template("key", in.Key, p.key)
 	out.value = c.template("value", in.Value, p.value)
 	out.headers = c.headers(in.Headers, p)

@@ -19,9 +19,9 @@ type condition struct {
 }
 
 type boundCondition struct {
-	ref           boundPart
-	values        map[string]struct{}
-	null, negated bool
+	ref                boundPart
+	values             map[string]struct{}
+	listsNull, negated bool
 }
 
 // conditions compiles the section when or when_not.
@@ -62,7 +62,7 @@ func (x *binder) condition(c condition) boundCondition {
 		c.ref = part{operand: operand{column: c.key}}
 	}
 	out := boundCondition{ref: x.part(c.field, c.ref), values: maps.Clone(c.values), negated: c.negated}
-	_, out.null = c.values[Null]
+	_, out.listsNull = c.values[Null]
 	delete(out.values, Null)
 	if out.ref.column < 0 {
 		return out
@@ -101,7 +101,7 @@ next:
 					return &rules[i]
 				}
 			}
-			listed := c.null
+			listed := c.listsNull
 			if known {
 				_, listed = c.values[string(rec.buf)]
 			}

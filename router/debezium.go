@@ -42,7 +42,7 @@ func (w *writer) debezium(b *debezium.Bound) (key, val span) {
 			w.addHeader(name, span{from: from, to: len(rec.buf)})
 		}
 	}
-	rec.TimestampMillis = floorMillis(w.commit)
+	rec.TimestampMillis = floorMillis(w.commitMicros)
 	if millis, ok, fault := b.Timestamp(w.cells); fault != nil {
 		w.rowFault(fault)
 	} else if ok {
@@ -70,7 +70,7 @@ func (w *writer) endSpan(m span, to int, fault *debezium.RowFault) span {
 func (w *writer) rowFault(f *debezium.RowFault) {
 	switch f.Kind {
 	case debezium.Missing:
-		w.missing(f.Field, f.Column)
+		w.failMissing(f.Field, f.Column)
 	case debezium.NullTopic:
 		w.fail(f.Field, f.Column, ReasonNullTopic, "the topic column is NULL", nil)
 	case debezium.Undecodable:

@@ -21,11 +21,11 @@ type boundPart struct {
 
 // expression is what a part does besides reading a column.
 type expression struct {
-	topic   bool // it starts from the record's topic
-	path    *jsonpath.Path
-	unquote bool
-	inPlace bool // the column holds UTF-8, so the path needs no converted copy
-	filters []boundFilter
+	fromTopic bool // it starts from the record's topic
+	path      *jsonpath.Path
+	unquote   bool
+	inPlace   bool // the column holds UTF-8, so the path needs no converted copy
+	filters   []boundFilter
 }
 
 type boundFilter struct {
@@ -62,9 +62,9 @@ func (x *binder) part(field string, p part) boundPart {
 	if text, ok := p.constant(TableName{x.table.Schema, x.table.Name}); ok {
 		return boundPart{literal: text, column: -1}
 	}
-	e := &expression{topic: p.written == topicVariable && field == subjectField, path: p.path, unquote: p.unquote}
+	e := &expression{fromTopic: p.written == topicVariable && field == subjectField, path: p.path, unquote: p.unquote}
 	out := boundPart{column: -1}
-	if !e.topic {
+	if !e.fromTopic {
 		out.column = x.column(field, p.column)
 		if p.plain() {
 			return out
@@ -114,8 +114,8 @@ func (w *writer) evaluate(field string, p *boundPart) (known, ok bool) {
 	case e != nil && e.path != nil:
 		known, ok = w.extract(field, p.column, e)
 	case p.column >= 0:
-		rec.buf, known, ok = w.text(rec.buf, field, p.column)
-	case e != nil && e.topic:
+		rec.buf, known, ok = w.appendColumn(rec.buf, field, p.column)
+	case e != nil && e.fromTopic:
 		rec.buf = append(rec.buf, rec.Topic...)
 		known = true
 		ok = true
@@ -149,7 +149,7 @@ func (w *writer) extract(field string, column int, e *expression) (known, ok boo
 		rec.buf, known, err = w.router.paths.Binary(rec.buf, cell.Raw, e.path)
 	} else if e.inPlace && cell.State == event.CellValue && utf8.Valid(cell.Raw) {
 		rec.buf, known, err = w.router.paths.Text(rec.buf, cell.Raw, e.path)
-	} else if rec.scratch, known, ok = w.text(rec.scratch[:0], field, column); !known {
+	} else if rec.scratch, known, ok = w.appendColumn(rec.scratch[:0], field, column); !known {
 		return false, ok
 	} else if isBinary(col) && !utf8.Valid(rec.scratch) {
 		err = errNotUTF8
@@ -170,8 +170,8 @@ func (w *writer) extract(field string, column int, e *expression) (known, ok boo
 	return known, true
 }
 
-// orMissing completes a message about a NULL, which for a path has a second cause.
-func (p *boundPart) orMissing() string {
+// pathHint completes a message about a NULL, which for a path has a second cause.
+func (p *boundPart) pathHint() string {
 	if p.expression != nil && p.expression.path != nil {
 		return ", or its JSON path matches nothing"
 	}

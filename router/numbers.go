@@ -9,11 +9,11 @@ import (
 
 // timestamp returns the record's time. It falls back to the commit time if the column is invalid.
 func (w *writer) timestamp(rule *boundRule) int64 {
-	commit := floorMillis(w.commit)
+	commit := floorMillis(w.commitMicros)
 	if rule.timestamp < 0 {
 		return commit
 	}
-	cell, ok := w.number("timestamp", rule.timestamp, ReasonInvalidTimestamp)
+	cell, ok := w.requiredCell("timestamp", rule.timestamp, ReasonInvalidTimestamp)
 	if !ok {
 		return commit
 	}
@@ -39,8 +39,8 @@ func (w *writer) timestamp(rule *boundRule) int64 {
 	return commit
 }
 
-// number returns the cell of a numeric column. A NULL or missing value is poison.
-func (w *writer) number(field string, column int, reason Reason) (*event.Cell, bool) {
+// requiredCell returns the cell of a numeric column. A NULL or missing value is poison.
+func (w *writer) requiredCell(field string, column int, reason Reason) (*event.Cell, bool) {
 	cell := &w.cells[column]
 	switch cell.State {
 	case event.CellValue:
@@ -48,7 +48,7 @@ func (w *writer) number(field string, column int, reason Reason) (*event.Cell, b
 	case event.CellNull:
 		w.fail(field, column, reason, "the "+field+" column is NULL", nil)
 	default:
-		w.missing(field, column)
+		w.failMissing(field, column)
 	}
 	return nil, false
 }
@@ -65,7 +65,7 @@ func (w *writer) partition(rule *boundRule) int32 {
 	if rule.partition < 0 {
 		return AnyPartition
 	}
-	cell, ok := w.number("partition", rule.partition, ReasonInvalidPartition)
+	cell, ok := w.requiredCell("partition", rule.partition, ReasonInvalidPartition)
 	if !ok {
 		return AnyPartition
 	}

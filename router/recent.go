@@ -17,8 +17,8 @@ type recentTopic struct {
 // maxRecent is the longest value that is cached, in bytes. A topic has at most 249 characters.
 const maxRecent = 4 * maxTopic
 
-// recentOf returns an empty cache for a template.
-func recentOf(t *boundTemplate) recentTopics {
+// newRecentTopics returns an empty cache for a template.
+func newRecentTopics(t *boundTemplate) recentTopics {
 	r := recentTopics{column: -1}
 	for i := range t.parts {
 		switch c := t.parts[i].column; {

@@ -77,13 +77,13 @@ type span struct {
 	null     bool
 }
 
-// keepBuffer is the largest buffer, in bytes, that a Record keeps from one row to the next.
-const keepBuffer = 1 << 20
+// maxKeptBuffer is the largest buffer, in bytes, that a Record keeps from one row to the next.
+const maxKeptBuffer = 1 << 20
 
 // reset clears the Record for the next row.
 func (rec *Record) reset(table string) {
 	scratch := rec.scratch[:0]
-	if cap(scratch) > keepBuffer {
+	if cap(scratch) > maxKeptBuffer {
 		scratch = nil
 	}
 	headers := rec.Headers[:0]
@@ -97,7 +97,7 @@ func (rec *Record) reset(table string) {
 }
 
 func emptied(buf []byte) []byte {
-	if cap(buf) > keepBuffer || cap(buf) == 0 {
+	if cap(buf) > maxKeptBuffer || cap(buf) == 0 {
 		return make([]byte, 0, 512)
 	}
 	return buf[:0]
@@ -106,7 +106,7 @@ func emptied(buf []byte) []byte {
 // Release frees the buffers of a large record, which would otherwise be kept until the next Route. The Record's
 // contents must not be used afterwards.
 func (rec *Record) Release() {
-	if max(cap(rec.buf), cap(rec.value), cap(rec.scratch)) > keepBuffer {
+	if max(cap(rec.buf), cap(rec.value), cap(rec.scratch)) > maxKeptBuffer {
 		*rec = Record{}
 	}
 }

@@ -46,17 +46,18 @@ func (o Outcome) String() string {
 	return "outcome " + strconv.Itoa(int(o))
 }
 
-// Route fills rec from one row. cells has one element per column of b's table, and is not kept. n is the row's index
+// Route fills rec from one row. cells has one element per column of b's table, and is not kept. rowIndex is the row's index
 // among the transaction's rows of watched tables, from 0.
 //
 // With Unmatched and Rejected the error is a [*Poison], and rec holds what could be rendered, for a dead letter: a part
 // that failed is null or omitted, and Topic is empty unless it is valid. An unmatched row is rendered by the last rule
 // of its table. Any other error is the caller's mistake and comes with outcome 0.
-func (r *Router) Route(b *Binding, cells []event.Cell, tx Meta, n int, rec *Record) (Outcome, error) {
+func (r *Router) Route(b *Binding, cells []event.Cell, tx Meta, rowIndex int, rec *Record) (Outcome, error) {
 	if len(cells) != len(b.table.Columns) {
 		return 0, fmt.Errorf("row of %s has %d cells, its table has %d columns", b.name, len(cells), len(b.table.Columns))
 	}
-	w := writer{router: r, binding: b, cells: cells, rec: rec, commit: tx.CommitMicros, size: tx.Size, limit: tx.Limit}
+	w := writer{router: r, binding: b, cells: cells, rec: rec,
+		commitMicros: tx.CommitMicros, rowSize: tx.Size, rowLimit: tx.Limit}
 	rec.reset(b.name)
 
 	outcome := Routed
@@ -72,34 +73,34 @@ func (r *Router) Route(b *Binding, cells []event.Cell, tx Meta, n int, rec *Reco
 	case w.poison != nil:
 		outcome = Rejected
 	case tx.Limit > 0:
-		w.tooLarge("", -1, "")
+		w.failTooLarge("", -1, "")
 	}
 	rec.Rule = int32(chosen.index)
 	if outcome == Unmatched && b.policy == "" && len(b.rules) > 1 {
 		rec.Rule = NoRule
 	}
-	w.fill(chosen, tx.Position, n)
+	w.fill(chosen, tx.Position, rowIndex)
 	if w.poison == nil {
 		return Routed, nil
 	}
 	if outcome == Routed {
 		outcome = Rejected
 	}
-	return outcome, w.finish(chosen, tx.Position, n)
+	return outcome, w.completePoison(chosen, tx.Position, rowIndex)
 }
 
 const unmatchedDetail = "no rule of the table matches the row"
 
 // writer renders one record. It lives for one Route; rec keeps the buffers.
 type writer struct {
-	router  *Router
-	binding *Binding
-	cells   []event.Cell
-	rec     *Record
-	commit  int64
-	size    int64 // size and limit are 0 unless the row exceeds the limit
-	limit   int64
-	poison  *Poison // the first error
+	router       *Router
+	binding      *Binding
+	cells        []event.Cell
+	rec          *Record
+	commitMicros int64
+	rowSize      int64 // rowSize and rowLimit are 0 unless the row exceeds the limit
+	rowLimit     int64
+	poison       *Poison // the first error
 }
 
 // fail records the row's first error and ignores later ones.
@@ -113,12 +114,12 @@ func (w *writer) fail(field string, column int, reason Reason, detail string, er
 	}
 }
 
-// finish completes the poison, in which fail recorded only the cause.
-func (w *writer) finish(chosen *boundRule, position []byte, n int) *Poison {
+// completePoison completes the poison, in which fail recorded only the cause.
+func (w *writer) completePoison(chosen *boundRule, position []byte, rowIndex int) *Poison {
 	p, rec := w.poison, w.rec
 	p.Table = w.binding.name
 	p.ID = string(rec.ID)
-	p.Position = string(position) + "#" + strconv.Itoa(n)
+	p.Position = string(position) + "#" + strconv.Itoa(rowIndex)
 	if p.Topic == "" {
 		p.Topic = rec.Topic
 	}
@@ -128,12 +129,12 @@ func (w *writer) finish(chosen *boundRule, position []byte, n int) *Poison {
 	return p
 }
 
-// text appends the text of a column. known is false for NULL; ok is false for poison, which is recorded.
-func (w *writer) text(dst []byte, field string, column int) (_ []byte, known, ok bool) {
+// appendColumn appends the text of a column. known is false for NULL; ok is false for poison, which is recorded.
+func (w *writer) appendColumn(dst []byte, field string, column int) (_ []byte, known, ok bool) {
 	cell := &w.cells[column]
 	switch cell.State {
 	case event.CellValue:
-		out, err := w.router.values.Append(dst, &w.binding.table.Columns[column], cell.Raw)
+		out, err := w.router.printer.Append(dst, &w.binding.table.Columns[column], cell.Raw)
 		if err != nil {
 			w.fail(field, column, ReasonUndecodable, "the column's bytes are not a value of its type", err)
 			return dst, false, false
@@ -142,41 +143,41 @@ func (w *writer) text(dst []byte, field string, column int) (_ []byte, known, ok
 	case event.CellNull:
 		return dst, false, true
 	}
-	w.missing(field, column)
+	w.failMissing(field, column)
 	return dst, false, false
 }
 
-// missing records that the value of a column is unknown.
-func (w *writer) missing(field string, column int) {
+// failMissing records that the value of a column is unknown.
+func (w *writer) failMissing(field string, column int) {
 	if w.cells[column].State == event.CellDropped {
-		w.tooLarge(field, column, ", so the column was not kept")
+		w.failTooLarge(field, column, ", so the column was not kept")
 		return
 	}
 	w.fail(field, column, ReasonMissingColumn, "the row image lacks the column, binlog_row_image is not FULL", nil)
 }
 
-// tooLarge records that the row exceeds limits.row.
-func (w *writer) tooLarge(field string, column int, consequence string) {
+// failTooLarge records that the row exceeds limits.row.
+func (w *writer) failTooLarge(field string, column int, consequence string) {
 	if w.poison != nil {
 		return
 	}
-	detail := fmt.Sprintf("the row has %d bytes, limits.row allows %d", w.size, w.limit)
-	if w.limit > 0 && w.size <= w.limit { // see rowscan.Rows.Next
+	detail := fmt.Sprintf("the row has %d bytes, limits.row allows %d", w.rowSize, w.rowLimit)
+	if w.rowLimit > 0 && w.rowSize <= w.rowLimit { // see rowscan.Rows.Next
 		detail = "the text of a JSON value exceeds the server's max_allowed_packet, so SELECT cannot return it"
 	}
 	w.fail(field, column, ReasonRowTooLarge, detail+consequence, nil)
 }
 
 // fill renders all parts of the record. It continues after an error, so that a dead letter is as complete as possible.
-func (w *writer) fill(rule *boundRule, position []byte, n int) {
+func (w *writer) fill(rule *boundRule, position []byte, rowIndex int) {
 	rec := w.rec
 	var key, val span
 	if rule.debezium != nil {
 		key, val = w.debezium(rule.debezium)
 	} else {
 		w.topic(rule)
-		key = w.part("key", &rule.key, rule.nullKey, ReasonNullKey)
-		switch e := rule.event; {
+		key = w.keyOrValue("key", &rule.key, rule.nullKey, ReasonNullKey)
+		switch e := rule.cloudEvents; {
 		case e != nil && e.structured:
 			val = w.structured(rule)
 			m := span{from: len(rec.buf)}
@@ -184,8 +185,8 @@ func (w *writer) fill(rule *boundRule, position []byte, n int) {
 			m.to = len(rec.buf)
 			w.addHeader(contentTypeHeader, m)
 		default:
-			w.swapBuffers(&rule.value)
-			val = w.part("value", &rule.value, rule.tombstone, ReasonNullValue)
+			w.beginValue(&rule.value)
+			val = w.keyOrValue("value", &rule.value, rule.tombstone, ReasonNullValue)
 			rec.buf, rec.value = rec.value, rec.buf
 			if e != nil {
 				w.attributeHeaders(rule, val.null)
@@ -195,14 +196,14 @@ func (w *writer) fill(rule *boundRule, position []byte, n int) {
 	for i := range rule.headers {
 		w.header(&rule.headers[i])
 	}
-	at := span{from: len(rec.buf)}
+	positionSpan := span{from: len(rec.buf)}
 	rec.buf = append(rec.buf, position...)
 	rec.buf = append(rec.buf, '#')
-	rec.buf = scalar.AppendInt(rec.buf, int64(n))
-	at.to = len(rec.buf)
-	hidden := rule.rule.debezium != nil && !rule.rule.debezium.PositionHeader()
-	if !hidden {
-		w.addHeader(PositionHeader, at)
+	rec.buf = scalar.AppendInt(rec.buf, int64(rowIndex))
+	positionSpan.to = len(rec.buf)
+	omitsPosition := rule.rule.debezium != nil && !rule.rule.debezium.PositionHeader()
+	if !omitsPosition {
+		w.addHeader(PositionHeader, positionSpan)
 	}
 	if rec.ID == nil {
 		rec.ID = w.id()
@@ -220,14 +221,14 @@ func (w *writer) fill(rule *boundRule, position []byte, n int) {
 	}
 
 	rec.Key, rec.Value = cut(rec.buf, key), cut(rec.value, val)
-	if hidden {
-		rec.Position = cut(rec.buf, at)
+	if omitsPosition {
+		rec.Position = cut(rec.buf, positionSpan)
 	}
 }
 
-// swapBuffers makes rec.buf the value's buffer. It reserves room for a large value at once: the text of a long string,
+// beginValue makes rec.buf the value's buffer. It reserves room for a large value at once: the text of a long string,
 // even inside JSON, is barely longer than its bytes, and growing in steps would copy it repeatedly.
-func (w *writer) swapBuffers(t *boundTemplate) {
+func (w *writer) beginValue(t *boundTemplate) {
 	const large = 64 << 10
 	rec, size := w.rec, 0
 	for i := range t.parts {
@@ -243,13 +244,13 @@ func (w *writer) swapBuffers(t *boundTemplate) {
 
 // topic sets rec.Topic. It uses the buffer's spare capacity for the text.
 func (w *writer) topic(rule *boundRule) {
-	if rule.fixed != "" {
-		w.rec.Topic = rule.fixed
+	if rule.fixedTopic != "" {
+		w.rec.Topic = rule.fixedTopic
 		return
 	}
-	at := rule.recent.slot(w.cells)
-	if at != nil && at.topic != "" && bytes.Equal(at.raw, w.cells[rule.recent.column].Raw) {
-		w.rec.Topic = at.topic
+	cached := rule.recent.slot(w.cells)
+	if cached != nil && cached.topic != "" && bytes.Equal(cached.raw, w.cells[rule.recent.column].Raw) {
+		w.rec.Topic = cached.topic
 		return
 	}
 	start := len(w.rec.buf)
@@ -261,13 +262,13 @@ func (w *writer) topic(rule *boundRule) {
 		return
 	case m.null:
 		p := &rule.topic.parts[0]
-		w.fail("topic", p.column, ReasonNullTopic, "the topic column is NULL"+p.orMissing(), nil)
+		w.fail("topic", p.column, ReasonNullTopic, "the topic column is NULL"+p.pathHint(), nil)
 		return
 	}
 	w.setTopic("topic", text)
-	if at != nil {
-		at.raw = append(at.raw[:0], w.cells[rule.recent.column].Raw...)
-		at.topic = w.rec.Topic
+	if cached != nil {
+		cached.raw = append(cached.raw[:0], w.cells[rule.recent.column].Raw...)
+		cached.topic = w.rec.Topic
 	}
 }
 
@@ -294,8 +295,8 @@ func (w *writer) setTopic(field string, text []byte) {
 // maxShown bounds the part of an invalid topic name that is reported.
 const maxShown = 256
 
-// part renders the key or the value. NULL is poison unless allowNull is set.
-func (w *writer) part(field string, t *boundTemplate, allowNull bool, reason Reason) span {
+// keyOrValue renders the key or the value. NULL is poison unless allowNull is set.
+func (w *writer) keyOrValue(field string, t *boundTemplate, allowNull bool, reason Reason) span {
 	if len(t.parts) == 0 {
 		return span{null: true} // a rule without key
 	}
@@ -304,7 +305,7 @@ func (w *writer) part(field string, t *boundTemplate, allowNull bool, reason Rea
 		return span{null: true}
 	}
 	if m.null && !allowNull {
-		w.fail(field, t.parts[0].column, reason, "the "+field+" column is NULL"+t.parts[0].orMissing(), nil)
+		w.fail(field, t.parts[0].column, reason, "the "+field+" column is NULL"+t.parts[0].pathHint(), nil)
 	}
 	return m
 }
@@ -314,7 +315,7 @@ func (w *writer) part(field string, t *boundTemplate, allowNull bool, reason Rea
 func (w *writer) render(field string, t *boundTemplate) (m span, ok bool) {
 	rec := w.rec
 	m.from = len(rec.buf)
-	if t.bare && w.appendValue(t.parts[0].column) {
+	if t.bare && w.appendBare(t.parts[0].column) {
 		m.to = len(rec.buf)
 		return m, true
 	}
@@ -326,7 +327,7 @@ func (w *writer) render(field string, t *boundTemplate) (m span, ok bool) {
 		case p.endsAsJSON():
 			rec.buf, known = append(rec.buf, "null"...), true
 		default:
-			w.fail(field, p.column, ReasonNullInTemplate, "the column is NULL in a template with other text"+p.orMissing(), nil)
+			w.fail(field, p.column, ReasonNullInTemplate, "the column is NULL in a template with other text"+p.pathHint(), nil)
 			ok = false
 		}
 		if !ok {
@@ -339,14 +340,14 @@ func (w *writer) render(field string, t *boundTemplate) (m span, ok bool) {
 	return m, true
 }
 
-// appendValue is the fast path for a bare column. If that is NULL or poison, it does nothing and returns false.
-func (w *writer) appendValue(column int) bool {
+// appendBare is the fast path for a bare column. If that is NULL or poison, it does nothing and returns false.
+func (w *writer) appendBare(column int) bool {
 	cell := &w.cells[column]
 	if cell.State != event.CellValue {
 		return false
 	}
 	var err error
-	w.rec.buf, err = w.router.values.Append(w.rec.buf, &w.binding.table.Columns[column], cell.Raw)
+	w.rec.buf, err = w.router.printer.Append(w.rec.buf, &w.binding.table.Columns[column], cell.Raw)
 	return err == nil
 }
 
@@ -378,7 +379,7 @@ func (w *writer) addHeader(name string, m span) {
 // id renders the id column for messages. It is not published, so a missing id is not an error.
 func (w *writer) id() []byte {
 	from := len(w.rec.buf)
-	if w.binding.id < 0 || !w.appendValue(w.binding.id) {
+	if w.binding.id < 0 || !w.appendBare(w.binding.id) {
 		return nil
 	}
 	return slices.Clip(w.rec.buf[from:])

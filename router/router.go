@@ -22,16 +22,16 @@ type Options struct {
 
 // Router turns rows into records. A Router and its Bindings must be used by one goroutine.
 type Router struct {
-	rules    []rule
-	sources  []Rule                    // as configured, to recompile a pattern's rule for each table
-	byName   map[TableName]*tableRules // of tables that were bound
-	foldCase bool
-	topics   *interner
-	reserved map[string]string
-	names    *interner // header names from spread columns
-	subjects *interner
-	values   value.Printer
-	paths    jsonpath.Evaluator
+	rules       []rule
+	configured  []Rule                    // as configured, to recompile a pattern's rule for each table
+	byName      map[TableName]*tableRules // of tables that were bound
+	foldCase    bool
+	topics      *interner
+	reserved    map[string]string
+	headerNames *interner // header names from spread columns
+	subjects    *interner
+	printer     value.Printer
+	paths       jsonpath.Evaluator
 }
 
 // tableRules are the rules of one table, in their order.
@@ -58,13 +58,13 @@ func New(o Options) (*Router, error) {
 		o.MaxTopics = defaultMaxTopics
 	}
 	r := &Router{
-		byName:   make(map[TableName]*tableRules),
-		foldCase: o.FoldCase,
-		sources:  o.Rules,
-		topics:   newInterner(o.MaxTopics),
-		subjects: newInterner(o.MaxTopics),
-		reserved: o.Reserved,
-		names:    newInterner(maxHeaderNames),
+		byName:      make(map[TableName]*tableRules),
+		foldCase:    o.FoldCase,
+		configured:  o.Rules,
+		topics:      newInterner(o.MaxTopics),
+		subjects:    newInterner(o.MaxTopics),
+		reserved:    o.Reserved,
+		headerNames: newInterner(maxHeaderNames),
 	}
 	var faults Faults
 	if len(o.Rules) == 0 {
@@ -73,8 +73,8 @@ func New(o Options) (*Router, error) {
 	for i, in := range o.Rules {
 		compiled, found := compileRule(i, in)
 		faults = append(faults, found...)
-		if what, taken := o.Reserved[compiled.fixed]; taken {
-			faults = append(faults, Fault{i, "topic", reservedText(compiled.fixed, what)})
+		if what, taken := o.Reserved[compiled.fixedTopic]; taken {
+			faults = append(faults, Fault{i, "topic", reservedText(compiled.fixedTopic, what)})
 		}
 		if compiled.table == (TableName{}) {
 			continue
@@ -101,8 +101,8 @@ func (r *Router) rulesFor(name TableName, fold bool) *tableRules {
 		if !one.table.Covers(name, fold) {
 			continue
 		}
-		if one.event != nil && one.table.IsPattern() { // a CloudEvent's source names its table
-			in := r.sources[one.index]
+		if one.cloudEvents != nil && one.table.IsPattern() { // a CloudEvent's source names its table
+			in := r.configured[one.index]
 			in.Table = name.String()
 			one, _ = compileRule(one.index, in) // cannot fail, since it compiled with the pattern
 		}

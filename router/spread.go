@@ -47,7 +47,7 @@ func (w *writer) spreadMember(name, value []byte) error {
 	from := len(rec.buf)
 	rec.buf = jsonpath.AppendUnquoted(rec.buf, name)
 	name, rec.buf = rec.buf[from:], rec.buf[:from]
-	key, found := w.router.names.lookup(name)
+	key, found := w.router.headerNames.lookup(name)
 	if !found {
 		if err := checkHeaderName(name); err != nil {
 			return err
@@ -55,7 +55,7 @@ func (w *writer) spreadMember(name, value []byte) error {
 		if len(name) > maxKeptName {
 			key = string(name)
 		} else {
-			key = w.router.names.add(name)
+			key = w.router.headerNames.add(name)
 		}
 	}
 	rec.buf = jsonpath.AppendUnquoted(rec.buf, value)
