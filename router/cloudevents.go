@@ -265,7 +265,7 @@ func (w *writer) attribute(a *boundAttribute) (text []byte, ok bool) {
 	m, ok := w.render(a.field, &a.value)
 	text = w.rec.buf[start:]
 	w.rec.buf = w.rec.buf[:start]
-	column := -1
+	column := noColumn
 	if a.value.single {
 		column = a.value.parts[0].column
 	}
@@ -373,7 +373,7 @@ func (w *writer) data(rule *boundRule) {
 		start := len(rec.value)
 		w.beginValue(&rule.value)
 		m = w.keyOrValue("value", &rule.value, rule.tombstone, ReasonNullValue)
-		rec.buf, rec.value = rec.value, rec.buf
+		w.endValue()
 		if text := rec.value[start:]; e.data == dataChecked && !m.null && !json.Valid(text) {
 			w.badData(rule, errNoJSON)
 			ok = false
@@ -402,7 +402,7 @@ func (w *writer) data(rule *boundRule) {
 }
 
 func (w *writer) badData(rule *boundRule, err error) {
-	column := -1
+	column := noColumn
 	if rule.value.single {
 		column = rule.value.parts[0].column
 	}

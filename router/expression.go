@@ -117,12 +117,10 @@ func (w *writer) evaluate(field string, p *boundPart) (known, ok bool) {
 		rec.buf, known, ok = w.appendColumn(rec.buf, field, p.column)
 	case e != nil && e.fromTopic:
 		rec.buf = append(rec.buf, rec.Topic...)
-		known = true
-		ok = true
+		known, ok = true, true
 	default:
 		rec.buf = append(rec.buf, p.literal...)
-		known = true
-		ok = true
+		known, ok = true, true
 	}
 	for i := 0; e != nil && ok && i < len(e.filters); i++ {
 		switch f := &e.filters[i]; {

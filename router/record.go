@@ -92,8 +92,7 @@ func (rec *Record) reset(table string) {
 	rec.Headers = headers
 	rec.Partition = AnyPartition
 	rec.Table = table
-	rec.buf, rec.value = buf, value
-	rec.scratch = scratch
+	rec.buf, rec.value, rec.scratch = buf, value, scratch
 }
 
 func emptied(buf []byte) []byte {

@@ -73,7 +73,7 @@ func (r *Router) Route(b *Binding, cells []event.Cell, tx Meta, rowIndex int, re
 	case w.poison != nil:
 		outcome = Rejected
 	case tx.Limit > 0:
-		w.failTooLarge("", -1, "")
+		w.failTooLarge("", noColumn, "")
 	}
 	rec.Rule = int32(chosen.index)
 	if outcome == Unmatched && b.policy == "" && len(b.rules) > 1 {
@@ -102,6 +102,9 @@ type writer struct {
 	rowLimit     int64
 	poison       *Poison // the first error
 }
+
+// noColumn is the column index of an error that does not concern one particular column.
+const noColumn = -1
 
 // fail records the row's first error and ignores later ones.
 func (w *writer) fail(field string, column int, reason Reason, detail string, err error) {
@@ -187,7 +190,7 @@ func (w *writer) fill(rule *boundRule, position []byte, rowIndex int) {
 		default:
 			w.beginValue(&rule.value)
 			val = w.keyOrValue("value", &rule.value, rule.tombstone, ReasonNullValue)
-			rec.buf, rec.value = rec.value, rec.buf
+			w.endValue()
 			if e != nil {
 				w.attributeHeaders(rule, val.null)
 			}
@@ -242,6 +245,9 @@ func (w *writer) beginValue(t *boundTemplate) {
 	rec.buf, rec.value = rec.value, rec.buf
 }
 
+// endValue undoes the swap of beginValue.
+func (w *writer) endValue() { w.rec.buf, w.rec.value = w.rec.value, w.rec.buf }
+
 // topic sets rec.Topic. It uses the buffer's spare capacity for the text.
 func (w *writer) topic(rule *boundRule) {
 	if rule.fixedTopic != "" {
@@ -278,12 +284,12 @@ func (w *writer) setTopic(field string, text []byte) {
 	if !found {
 		if err := CheckTopic(text); err != nil {
 			shown := string(text[:min(len(text), maxShown)])
-			w.fail(field, -1, ReasonInvalidTopic, "no broker accepts the topic name "+strconv.Quote(shown), err)
+			w.fail(field, noColumn, ReasonInvalidTopic, "no broker accepts the topic name "+strconv.Quote(shown), err)
 			w.poison.Topic = shown
 			return
 		}
 		if what, taken := w.router.reserved[string(text)]; taken {
-			w.fail(field, -1, ReasonInvalidTopic, reservedText(string(text), what), nil)
+			w.fail(field, noColumn, ReasonInvalidTopic, reservedText(string(text), what), nil)
 			w.poison.Topic = string(text)
 			return
 		}

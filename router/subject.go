@@ -30,7 +30,7 @@ func (w *writer) subject(rule *boundRule) {
 		return
 	}
 	if err := checkSubject(name); err != nil {
-		w.fail(subjectField, -1, ReasonInvalidSubject, "the text cannot be a subject", err)
+		w.fail(subjectField, noColumn, ReasonInvalidSubject, "the text cannot be a subject", err)
 		return
 	}
 	rec.Subject = w.router.subjects.add(name)
