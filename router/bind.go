@@ -17,9 +17,9 @@ type Binding struct {
 	table  *event.Table
 	name   string // `schema.table`
 	rules  []boundRule
-	id     int // index of the column for Record.ID, or -1
-	ignore bool
-	policy string
+	id     int    // the index of the column for Record.ID, or -1
+	ignore bool   // see tableRules
+	policy string // see tableRules
 	doubts []Doubt
 	read   []int // the columns that the rules use
 }
@@ -44,7 +44,7 @@ type boundRule struct {
 	partitionKey, subject boundTemplate
 }
 
-// boundTemplate is empty for a template without text.
+// boundTemplate is a template with column indexes in place of names. It has no parts if the rule does not set it.
 type boundTemplate struct {
 	parts  []boundPart
 	single bool // one column and nothing else
@@ -54,8 +54,8 @@ type boundTemplate struct {
 type boundHeader struct {
 	name   string
 	value  boundTemplate
-	spread bool
-	field  string
+	spread bool   // the header is named *, and adds one header for each member of a JSON object
+	field  string // the configuration key, for errors
 
 	normalized bool // the value is JSON as MySQL prints it
 }
@@ -77,18 +77,22 @@ func (r *Router) Bind(t *event.Table) (*Binding, error) {
 	if !t.HasNames {
 		return nil, &NamesError{Table: name.String(), SQL: RowMetadataSQL}
 	}
+
 	b := &Binding{table: t, name: name.String(), ignore: rules.ignore, policy: rules.policy, id: idColumn(t)}
 	x := &binder{table: t, printer: &r.printer, name: b.name}
 	for i := range rules.rules {
 		bound, at := x.bind(&rules.rules[i]), len(b.rules)
 		if len(bound.when) == 1 && bound.when[0].excludesTable() {
-			at = 0 // it has no templates, and the last rule makes the dead letter of an unmatched row
+			// This rule can never match, and has no bound templates. It must not come last, because the last rule renders the
+			// dead letter of an unmatched row.
+			at = 0
 		}
 		b.rules = slices.Insert(b.rules, at, bound)
 	}
 	if len(x.errs) > 0 {
 		return nil, &bindErrors{x.errs}
 	}
+
 	b.doubts, b.read = x.doubts, x.read
 	return b, nil
 }
@@ -120,11 +124,11 @@ func findColumn(t *event.Table, name string) int {
 	return -1
 }
 
-// binder collects the errors of a table's rules.
+// binder resolves the column names of a table's rules. It continues after an error, so that Bind reports all errors.
 type binder struct {
 	table   *event.Table
 	name    string
-	rule    int
+	rule    int // the index of the rule that is being bound
 	errs    []error
 	doubts  []Doubt
 	read    []int
@@ -134,10 +138,13 @@ type binder struct {
 func (x *binder) bind(in *rule) boundRule {
 	x.rule = in.index
 	out := boundRule{rule: in, timestamp: -1, partition: -1}
+
 	errs, doubts := x.errs, x.doubts
 	for _, c := range in.when {
 		bound := x.condition(c)
-		if bound.excludesTable() { // so the table need not have the rule's columns
+		if bound.excludesTable() {
+			// The rule does not apply to this table, so the table need not have the rule's columns. Forget any errors that
+			// the earlier conditions have caused.
 			x.errs = errs
 			x.doubts = doubts
 			out.when = []boundCondition{bound}
@@ -146,6 +153,7 @@ func (x *binder) bind(in *rule) boundRule {
 		}
 		out.when = append(out.when, bound)
 	}
+
 	if in.fixedTopic == "" {
 		out.topic = x.template("topic", in.topic)
 		out.recent = newRecentTopics(&out.topic)
@@ -156,6 +164,7 @@ func (x *binder) bind(in *rule) boundRule {
 	out.value = x.template("value", in.value)
 	out.partitionKey = x.template("partition_key", in.partitionKey)
 	out.subject = x.template(subjectField, in.subject)
+
 	for _, h := range in.headers {
 		if h.optional && findColumn(x.table, h.value.parts[0].column) < 0 {
 			continue
@@ -171,6 +180,7 @@ func (x *binder) bind(in *rule) boundRule {
 		}
 		out.headers = append(out.headers, bound)
 	}
+
 	if in.debezium != nil {
 		out.debezium = in.debezium.Bind(x.table, x, x.printer)
 	}
@@ -219,20 +229,23 @@ func (x *binder) column(field, name string) int {
 		x.errs = append(x.errs, &ColumnError{Table: x.name, Rule: x.rule, Field: field, Column: name, Columns: columns})
 		return -1
 	}
+
 	col := &x.table.Columns[i]
 	err := value.Supported(col)
 	if err == nil && col.Type.IsNumeric() && !x.table.HasSigns {
+		// The same bytes could mean -1 or 255.
 		err = errors.New("the binlog does not say whether it is unsigned")
 	}
 	if err != nil {
 		x.Unsuitable(field, i, err)
 		return -1
 	}
+
 	x.read = append(x.read, i)
 	return i
 }
 
-// checkType records an error if the column has the wrong type. The error for -1 has been recorded already.
+// checkType records an error if the column has the wrong type. It ignores -1, for which binder.column has recorded one.
 func (x *binder) checkType(field string, column int, wanted string, suits func(*event.Column) bool) {
 	if column >= 0 && !suits(&x.table.Columns[column]) {
 		x.Unsuitable(field, column, fmt.Errorf("%s, and this is %s", wanted, x.table.Columns[column].Type))

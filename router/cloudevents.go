@@ -67,9 +67,9 @@ const (
 type cloudEvents struct {
 	structured  bool
 	contentType string
-	member      string // the content type as a member of a structured event
-	json        bool   // the content type is a JSON type
-	before      []attribute
+	member      string      // the content type as a member of a structured event
+	json        bool        // the content type is a JSON type
+	before      []attribute // the attributes written before time
 	after       []attribute // the attributes written after time
 }
 

@@ -45,7 +45,7 @@ type header struct {
 type compiler struct {
 	index   int
 	faults  Faults
-	renamed map[string]part // by the preset's name
+	renamed map[string]part // Rule.Columns, by the preset's name for the column
 }
 
 func (c *compiler) fault(field, format string, args ...any) {

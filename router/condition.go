@@ -8,11 +8,12 @@ import (
 	"outbox-relay/binlog/event"
 )
 
-// condition holds if a reference has one of the values or, if negated, none of them.
+// condition is one entry of when or when_not. It holds if its reference, such as a column with filters, has one of the
+// values. A negated condition holds if the reference has none of them.
 type condition struct {
-	field   string
-	key     string // as written
-	id      string // equal for equal references
+	field   string // the configuration key, such as when.event_type
+	key     string // the reference as it is written
+	id      string // the same for references that differ only in the case of the column
 	ref     part
 	values  map[string]struct{} // may hold Null
 	negated bool
@@ -58,6 +59,7 @@ func (c *compiler) conditions(section string, in map[string][]string) []conditio
 }
 
 func (x *binder) condition(c condition) boundCondition {
+	// A column whose name is the whole key takes precedence over reading the key as a path or a filter.
 	if findColumn(x.table, c.key) >= 0 {
 		c.ref = part{operand: operand{column: c.key}}
 	}
@@ -67,9 +69,10 @@ func (x *binder) condition(c condition) boundCondition {
 	if out.ref.column < 0 {
 		return out
 	}
+
 	col := &x.table.Columns[out.ref.column]
 	x.checkValues(c, col)
-	if isInteger(col) || col.Type == event.ColumnBit {
+	if isInteger(col) || col.Type == event.ColumnBit { // true and false also match 1 and 0
 		for v := range c.values {
 			if number := asNumber(v); number != v {
 				out.values[number] = struct{}{}
@@ -79,28 +82,30 @@ func (x *binder) condition(c condition) boundCondition {
 	return out
 }
 
-// excludesTable reports whether c tests only the table's name, and fails.
+// excludesTable reports whether c depends only on the table's name, as with @table, and is false for this table.
 func (c *boundCondition) excludesTable() bool {
 	_, listed := c.values[c.ref.literal]
 	return c.ref.literal != "" && listed == c.negated
 }
 
-// match returns the first rule whose conditions hold, or nil. If a condition cannot be evaluated, the row is poison
-// under that rule. It leaves text in the record's buffer.
+// match returns the first rule whose conditions all hold, or nil. If a condition cannot be evaluated, match records the
+// error and returns that rule, because trying the next rule could send the row to the wrong topic.
 func (w *writer) match() *boundRule {
 	rules, rec := w.binding.rules, w.rec
-	var last *boundPart // whose text is in the buffer
+	var last *boundPart // the reference whose text is in rec.buf
 	var known, ok bool
 next:
 	for i := range rules {
 		for j := range rules[i].when {
 			c := &rules[i].when[j]
+			// Consecutive rules often test the same column, which is then decoded only once.
 			if last == nil || *last != c.ref {
 				rec.buf, last = rec.buf[:0], &c.ref
 				if known, ok = w.evaluate("when", last); !ok {
 					return &rules[i]
 				}
 			}
+
 			listed := c.listsNull
 			if known {
 				_, listed = c.values[string(rec.buf)]

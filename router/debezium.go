@@ -17,12 +17,14 @@ func (w *writer) debezium(b *debezium.Bound) (key, val span) {
 	} else {
 		w.setTopic("debezium.route", out[start:])
 	}
+
 	key.from = len(rec.buf)
 	rec.buf, key.null, fault = b.AppendKey(rec.buf, w.cells)
 	key = w.endSpan(key, len(rec.buf), fault)
 	rec.value = slices.Grow(rec.value, b.ValueSize(w.cells))
 	rec.value, val.null, fault = b.AppendValue(rec.value, w.cells)
 	val = w.endSpan(val, len(rec.value), fault)
+
 	for i := range b.Headers() {
 		m := span{from: len(rec.buf)}
 		var name string
@@ -42,6 +44,7 @@ func (w *writer) debezium(b *debezium.Bound) (key, val span) {
 			w.addHeader(name, span{from: from, to: len(rec.buf)})
 		}
 	}
+
 	rec.TimestampMillis = floorMillis(w.commitMicros)
 	if millis, ok, fault := b.Timestamp(w.cells); fault != nil {
 		w.rowFault(fault)

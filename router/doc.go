@@ -8,15 +8,5 @@
 // image, a NULL and an empty string are three different things.
 //
 // The package is pure: it has no goroutine, clock, network, logger or metric. It does not publish, does not apply the
-// poison policy, and does not know which topics exist.
-//
-// # Files
-//
-//	Types      router.go, rule.go, record.go, poison.go, tablename.go, topics.go
-//	Parsing    template.go, reference.go, filter.go
-//	Compiling  compile.go, condition.go, rename.go, reach.go (unreachable rules)
-//	Binding    bind.go, binderror.go, doubt.go (likely mistakes)
-//	Rendering  route.go, expression.go, numbers.go, spread.go, subject.go, recent.go (topic cache)
-//	Names      topic.go, headername.go
-//	Presets    cloudevents.go, debezium.go and package debezium
+// poison policy, and does not know which topics exist. DESIGN.md has a worked example and a map of the files.
 package router

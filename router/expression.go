@@ -11,8 +11,8 @@ import (
 	"outbox-relay/internal/table/rowid"
 )
 
-// boundPart is a part of a template with its column found. Without an expression it is the text of the column, or
-// the literal if column is -1.
+// boundPart is a part of a template, with a column index in place of the name. Without an expression, it stands for the
+// column's text, or for the literal if column is -1.
 type boundPart struct {
 	literal    string
 	column     int
@@ -21,9 +21,9 @@ type boundPart struct {
 
 // expression is what a part does besides reading a column.
 type expression struct {
-	fromTopic bool // it starts from the record's topic
+	fromTopic bool // the input is the record's topic instead of a column
 	path      *jsonpath.Path
-	unquote   bool
+	unquote   bool // the path was written with ->>
 	inPlace   bool // the column holds UTF-8, so the path needs no converted copy
 	filters   []boundFilter
 }
@@ -52,16 +52,19 @@ func (p *boundPart) endsAsJSON() bool {
 	return e != nil && len(e.filters) > 0 && e.filters[len(e.filters)-1].kind == filterJSON
 }
 
+// part binds one part of a template. Whatever depends only on the table is decided here, instead of for each row.
 func (x *binder) part(field string, p part) boundPart {
 	if p.column == "" {
 		return boundPart{literal: p.literal, column: -1}
 	}
+	// A real column with a name such as @table or a->$.b takes precedence over the variable or the path.
 	if p.written != "" && findColumn(x.table, p.written) >= 0 {
 		p.operand = operand{column: p.written}
 	}
 	if text, ok := p.constant(TableName{x.table.Schema, x.table.Name}); ok {
 		return boundPart{literal: text, column: -1}
 	}
+
 	e := &expression{fromTopic: p.written == topicVariable && field == subjectField, path: p.path, unquote: p.unquote}
 	out := boundPart{column: -1}
 	if !e.fromTopic {
@@ -77,6 +80,7 @@ func (x *binder) part(field string, p part) boundPart {
 		x.checkOperand(field, out.column, p)
 		e.inPlace = out.column >= 0 && isUTF8(&x.table.Columns[out.column])
 	}
+
 	for i := range p.filters {
 		e.filters = append(e.filters, boundFilter{&p.filters[i], x.part(field, p.filters[i].fallback)})
 	}
@@ -106,10 +110,12 @@ func (x *binder) checkOperand(field string, column int, p part) {
 	}
 }
 
-// evaluate appends a part to the record's buffer. known is false for NULL; ok is false for poison, which is recorded.
+// evaluate appends one part of a template to rec.buf. known is false if the result is NULL. ok is false if an error has
+// been recorded.
 func (w *writer) evaluate(field string, p *boundPart) (known, ok bool) {
 	rec, e := w.rec, p.expression
 	from := len(rec.buf)
+
 	switch {
 	case e != nil && e.path != nil:
 		known, ok = w.extract(field, p.column, e)
@@ -122,11 +128,14 @@ func (w *writer) evaluate(field string, p *boundPart) (known, ok bool) {
 		rec.buf = append(rec.buf, p.literal...)
 		known, ok = true, true
 	}
+
+	// A NULL passes through the filters unchanged, until an "or" filter replaces it.
 	for i := 0; e != nil && ok && i < len(e.filters); i++ {
 		switch f := &e.filters[i]; {
 		case f.kind == filterOr && !known:
 			known, ok = w.evaluate(field, &f.fallback)
 		case f.kind != filterOr && known:
+			// The filter's output replaces its input in rec.buf, so the input has to move out of the way first.
 			var err error
 			rec.scratch = append(rec.scratch[:0], rec.buf[from:]...)
 			if rec.buf, err = f.append(rec.buf[:from], rec.scratch); err != nil {
@@ -142,6 +151,8 @@ func (w *writer) evaluate(field string, p *boundPart) (known, ok bool) {
 func (w *writer) extract(field string, column int, e *expression) (known, ok bool) {
 	rec, cell, col := w.rec, &w.cells[column], &w.binding.table.Columns[column]
 	from := len(rec.buf)
+
+	// JSON columns and valid UTF-8 are searched in place. Anything else is first converted to text.
 	var err error
 	if isJSON(col) && cell.State == event.CellValue {
 		rec.buf, known, err = w.router.paths.Binary(rec.buf, cell.Raw, e.path)
@@ -158,6 +169,7 @@ func (w *writer) extract(field string, column int, e *expression) (known, ok boo
 		w.fail(field, column, ReasonInvalidJSON, "the JSON path cannot be applied to the column", err)
 		return false, false
 	}
+
 	// Encoders write null for absent bytes, and that word happens to be valid base64.
 	if len(e.filters) > 0 && e.filters[0].kind == filterFromBase64 && string(rec.buf[from:]) == "null" {
 		rec.buf, known = rec.buf[:from], false
@@ -168,7 +180,7 @@ func (w *writer) extract(field string, column int, e *expression) (known, ok boo
 	return known, true
 }
 
-// pathHint completes a message about a NULL, which for a path has a second cause.
+// pathHint returns the end of a message about a NULL. With a JSON path, the column itself need not be NULL.
 func (p *boundPart) pathHint() string {
 	if p.expression != nil && p.expression.path != nil {
 		return ", or its JSON path matches nothing"

@@ -40,6 +40,7 @@ const (
 	filterHexUUID                       // filterUUID, once it is bound to a column of 32 hexadecimal digits
 )
 
+// filterKinds has the filters by name. A name ends in a colon if the filter takes an argument.
 var filterKinds = map[string]filterKind{
 	"uuid": filterUUID, "hex": filterHex, "base64": filterBase64, "lower": filterLower, "upper": filterUpper,
 	"json": filterJSON, "topic": filterTopic, "or:": filterOr, "replace:": filterReplace,
@@ -51,12 +52,12 @@ var filterKinds = map[string]filterKind{
 // filter is one step that changes a value.
 type filter struct {
 	kind        filterKind
-	text        string // that parses to it
-	fallback    part   // of or: an operand or a literal
+	text        string // the filter as it is written, for messages
+	fallback    part   // for or: the operand or literal that replaces a NULL
 	pattern     *regexp.Regexp
 	replacement []byte
-	digits      int            // of iso8601
-	zone        *time.Location // of from_zone
+	digits      int            // for iso8601: how many digits of a second to print
+	zone        *time.Location // for from_zone
 }
 
 // cutFilter parses the filter at the start of text.
@@ -70,6 +71,7 @@ func cutFilter(text string) (f filter, rest string, err error) {
 	if rest[0] == ':' {
 		name, rest = name+":", strings.TrimLeft(rest[1:], " ")
 	}
+
 	var known bool
 	f.kind, known = filterKinds[name]
 	switch {
@@ -109,11 +111,12 @@ func (f *filter) cutReplacement(text string) (rest string, err error) {
 	if f.pattern, err = regexp.Compile(pieces[0]); err != nil {
 		return "", fmt.Errorf("filter replace: %w; to match a slash, write replace:#REGEX#TEXT#", err)
 	}
-	// The library would copy \1, and so give every row the same key or topic.
+
+	// Package regexp would copy \1 literally, and so give every row the same key or topic.
 	if ref := sedReference.FindString(pieces[1]); ref != "" && f.pattern.NumSubexp() > 0 {
 		return "", fmt.Errorf("filter replace: write ${%s} instead of %s", ref[1:], ref)
 	}
-	// The library would expand an unknown group to nothing.
+	// Package regexp would silently expand an unknown group to nothing. It also reads $1x as the group "1x".
 	for _, m := range groupReference.FindAllStringSubmatch(pieces[1], -1) {
 		group := m[1] + m[2]
 		n, err := strconv.Atoi(group)
@@ -143,10 +146,10 @@ func (f *filter) append(dst, raw []byte) ([]byte, error) {
 	case filterTopic:
 		return appendTopicName(dst, raw), nil
 	case filterReplace:
-		return append(dst, f.pattern.ReplaceAll(raw, f.replacement)...), nil
+		return append(dst, f.pattern.ReplaceAll(raw, f.replacement)...), nil // the only filter that allocates
 	case filterISO, filterFixedISO, filterEpochMillis, filterEpochMicros, filterFromZone:
 		return f.appendTime(dst, raw)
-	case filterOr:
+	case filterOr: // raw is not NULL, so the fallback does not apply
 		return append(dst, raw...), nil
 	case filterLower, filterUpper, filterJSON:
 		return f.appendText(dst, raw)
@@ -204,6 +207,7 @@ func appendHexUUID(dst, text []byte) ([]byte, error) {
 	return appendUUID(dst, decoded)
 }
 
+// appendSwappedUUID undoes UUID_TO_BIN(id, 1), which swaps the first and the third group of digits.
 func appendSwappedUUID(dst, raw []byte) ([]byte, error) {
 	if len(raw) != 16 {
 		return dst, fmt.Errorf("filter uuid_swapped needs 16 bytes, the column has %d", len(raw))

@@ -17,6 +17,7 @@ func (w *writer) timestamp(rule *boundRule) int64 {
 	if !ok {
 		return commit
 	}
+
 	col := &w.binding.table.Columns[rule.timestamp]
 	var millis int64
 	var err error
@@ -27,6 +28,7 @@ func (w *writer) timestamp(rule *boundRule) int64 {
 		micros, err = value.TimeMicrosIn(col, cell.Raw, rule.zone)
 		millis = floorMillis(micros)
 	}
+
 	switch {
 	case err != nil:
 		w.fail("timestamp", rule.timestamp, ReasonInvalidTimestamp, "the timestamp column is not a valid time", err)
@@ -39,7 +41,7 @@ func (w *writer) timestamp(rule *boundRule) int64 {
 	return commit
 }
 
-// requiredCell returns the cell of a numeric column. A NULL or missing value is poison.
+// requiredCell returns the cell of a column that must have a value. It records a NULL or an absent value as poison.
 func (w *writer) requiredCell(field string, column int, reason Reason) (*event.Cell, bool) {
 	cell := &w.cells[column]
 	switch cell.State {

@@ -22,8 +22,8 @@ func newRecentTopics(t *boundTemplate) recentTopics {
 	r := recentTopics{column: -1}
 	for i := range t.parts {
 		switch c := t.parts[i].column; {
-		case c < 0:
-		case r.column >= 0, len(t.parts[i].columns()) > 1:
+		case c < 0: // a literal
+		case r.column >= 0, len(t.parts[i].columns()) > 1: // a second column, in another part or as a fallback
 			return recentTopics{column: -1}
 		default:
 			r.column = c
@@ -39,6 +39,7 @@ func (r *recentTopics) slot(cells []event.Cell) *recentTopic {
 	}
 	c := &cells[r.column]
 	if n := len(c.Raw); c.State == event.CellValue && n > 0 && n <= maxRecent {
+		// A cheap hash is enough, because the caller compares the bytes. A collision only costs rendering the topic again.
 		return &r.slots[(n+7*int(c.Raw[n-1]))%len(r.slots)]
 	}
 	return nil

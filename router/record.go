@@ -2,9 +2,9 @@ package router
 
 // Record is what one outbox row becomes. The zero value is ready for [Router.Route].
 //
-// A Record owns its buffers. Its byte slices point into them and are valid until Release or the next Route into the
-// same Record; copy them to keep them longer. Its strings stay valid. In Key and Value, nil means null and a non-nil
-// empty slice means empty; a copy must keep that difference.
+// A Record owns its buffers, and shares no memory with the row. Its byte slices and Headers are valid only until
+// Release, or until the next Route into the same Record, so a sink must copy them before it returns. Its strings stay
+// valid. In Key and Value, nil means null and a non-nil empty slice means empty. A copy must keep that difference.
 type Record struct {
 	// Topic is a valid Kafka topic name. Strings are interned, so keeping one is cheap.
 	Topic string
@@ -34,7 +34,7 @@ type Record struct {
 	// Trace is an opaque note for tracing, or nil. Route leaves it nil. It stays with the record but is not published.
 	Trace []byte
 
-	buf     []byte // all but the value
+	buf     []byte // everything except the value
 	value   []byte // separate, so that later appends do not copy a large value
 	scratch []byte // one column while a filter, a JSON path or a spread reads it
 }
@@ -71,16 +71,17 @@ const NoRule int32 = -1
 // AnyPartition in [Record.Partition] leaves the choice to the partitioner.
 const AnyPartition int32 = -1
 
-// span is a range of a Record's buffer.
+// span is a range of one of a Record's buffers, or a null value.
 type span struct {
 	from, to int
 	null     bool
 }
 
-// maxKeptBuffer is the largest buffer, in bytes, that a Record keeps from one row to the next.
+// maxKeptBuffer is the largest buffer, in bytes, that a Record keeps from one row to the next. Without this limit, one
+// huge row would hold on to its memory for as long as the Record lives.
 const maxKeptBuffer = 1 << 20
 
-// reset clears the Record for the next row.
+// reset clears the Record for the next row, and keeps its buffers.
 func (rec *Record) reset(table string) {
 	scratch := rec.scratch[:0]
 	if cap(scratch) > maxKeptBuffer {
@@ -88,6 +89,7 @@ func (rec *Record) reset(table string) {
 	}
 	headers := rec.Headers[:0]
 	buf, value := emptied(rec.buf), emptied(rec.value)
+
 	*rec = Record{} // a literal with these fields would be built on the stack and copied
 	rec.Headers = headers
 	rec.Partition = AnyPartition
@@ -95,6 +97,8 @@ func (rec *Record) reset(table string) {
 	rec.buf, rec.value, rec.scratch = buf, value, scratch
 }
 
+// emptied returns an empty buffer, which reuses buf if possible. It is never nil, because an empty key or value that
+// was cut from a nil buffer would look like a null one.
 func emptied(buf []byte) []byte {
 	if cap(buf) > maxKeptBuffer || cap(buf) == 0 {
 		return make([]byte, 0, 512)
@@ -110,8 +114,8 @@ func (rec *Record) Release() {
 	}
 }
 
-// cut returns the range m of a buffer, without spare capacity. An empty range is not nil. If the buffer grows later,
-// the result keeps the earlier array.
+// cut returns the range m of a buffer. The result has no spare capacity, so appending to it cannot overwrite the next
+// part of the record. If the buffer grows later, the result stays valid, because it keeps the earlier array.
 func cut(buf []byte, m span) []byte {
 	if m.null {
 		return nil

@@ -16,9 +16,9 @@ type Meta struct {
 	Position []byte
 	// CommitMicros is the time of the commit on the server that wrote it first, in microseconds since 1970 UTC.
 	CommitMicros int64
-	// Size and Limit are set, in bytes, for a row that exceeds limits.row. Unless the rules ignore it, such a row is
-	// poison even if all the columns that its rule needs were kept: the outcome must not depend on which column is the
-	// large one.
+	// Size and Limit are set, in bytes, for a row that exceeds limits.row. Unless the rules ignore such a row, it is
+	// poison even if the reader has kept all the columns that its rule needs. Otherwise the outcome would depend on which
+	// column is the large one.
 	Size, Limit int64
 }
 
@@ -46,39 +46,44 @@ func (o Outcome) String() string {
 	return "outcome " + strconv.Itoa(int(o))
 }
 
-// Route fills rec from one row. cells has one element per column of b's table, and is not kept. rowIndex is the row's index
-// among the transaction's rows of watched tables, from 0.
+// Route fills rec from one row. cells has one element for each column of b's table. Route copies what it needs, so the
+// caller may reuse the cells at once. rowIndex counts the transaction's rows of watched tables, from 0.
 //
-// With Unmatched and Rejected the error is a [*Poison], and rec holds what could be rendered, for a dead letter: a part
-// that failed is null or omitted, and Topic is empty unless it is valid. An unmatched row is rendered by the last rule
-// of its table. Any other error is the caller's mistake and comes with outcome 0.
+// With Unmatched and Rejected, the error is a [*Poison], and rec holds whatever could be rendered, for use as a dead
+// letter. A part that failed is null or omitted, and Topic is empty unless it is valid. Any other error is the caller's
+// mistake, and comes with outcome 0.
 func (r *Router) Route(b *Binding, cells []event.Cell, tx Meta, rowIndex int, rec *Record) (Outcome, error) {
 	if len(cells) != len(b.table.Columns) {
 		return 0, fmt.Errorf("row of %s has %d cells, its table has %d columns", b.name, len(cells), len(b.table.Columns))
 	}
+
 	w := writer{router: r, binding: b, cells: cells, rec: rec,
 		commitMicros: tx.CommitMicros, rowSize: tx.Size, rowLimit: tx.Limit}
 	rec.reset(b.name)
 
 	outcome := Routed
 	chosen := w.match()
-	rec.buf = rec.buf[:0]
+	rec.buf = rec.buf[:0] // match used the buffer for the values that it compared
 	switch {
 	case chosen == nil && b.ignore:
 		return Ignored, nil
 	case chosen == nil:
+		// The row may still become a dead letter, which needs a key and a value. The table's last rule renders them.
 		outcome = Unmatched
 		chosen = &b.rules[len(b.rules)-1]
 		w.poison = &Poison{Reason: ReasonUnmatched, Detail: unmatchedDetail, Rule: -1, Policy: b.policy}
-	case w.poison != nil:
+	case w.poison != nil: // a condition of the chosen rule could not be evaluated
 		outcome = Rejected
 	case tx.Limit > 0:
 		w.failTooLarge("", noColumn, "")
 	}
+
 	rec.Rule = int32(chosen.index)
 	if outcome == Unmatched && b.policy == "" && len(b.rules) > 1 {
+		// The caller looks up the poison policy by rec.Rule, and the last rule's policy must not decide for all the rules.
 		rec.Rule = NoRule
 	}
+
 	w.fill(chosen, tx.Position, rowIndex)
 	if w.poison == nil {
 		return Routed, nil
@@ -91,7 +96,8 @@ func (r *Router) Route(b *Binding, cells []event.Cell, tx Meta, rowIndex int, re
 
 const unmatchedDetail = "no rule of the table matches the row"
 
-// writer renders one record. It lives for one Route; rec keeps the buffers.
+// writer renders one record, during one call of Route. Its methods append to the record's buffers. They do not return
+// errors, but record the first one with fail, and rendering then continues.
 type writer struct {
 	router       *Router
 	binding      *Binding
@@ -106,7 +112,7 @@ type writer struct {
 // noColumn is the column index of an error that does not concern one particular column.
 const noColumn = -1
 
-// fail records the row's first error and ignores later ones.
+// fail records the row's first error, and ignores later ones. field is the rule's configuration key, such as "topic".
 func (w *writer) fail(field string, column int, reason Reason, detail string, err error) {
 	if w.poison != nil {
 		return
@@ -117,11 +123,11 @@ func (w *writer) fail(field string, column int, reason Reason, detail string, er
 	}
 }
 
-// completePoison completes the poison, in which fail recorded only the cause.
+// completePoison adds the row's identity to the poison. That has to wait until fill has rendered the id and the topic.
 func (w *writer) completePoison(chosen *boundRule, position []byte, rowIndex int) *Poison {
 	p, rec := w.poison, w.rec
 	p.Table = w.binding.name
-	p.ID = string(rec.ID)
+	p.ID = string(rec.ID) // a copy, because the poison outlives the record's buffers
 	p.Position = string(position) + "#" + strconv.Itoa(rowIndex)
 	if p.Topic == "" {
 		p.Topic = rec.Topic
@@ -132,7 +138,8 @@ func (w *writer) completePoison(chosen *boundRule, position []byte, rowIndex int
 	return p
 }
 
-// appendColumn appends the text of a column. known is false for NULL; ok is false for poison, which is recorded.
+// appendColumn appends the text of a column. known is false if the column is NULL. ok is false if the value is absent
+// or cannot be decoded, and the error has then been recorded.
 func (w *writer) appendColumn(dst []byte, field string, column int) (_ []byte, known, ok bool) {
 	cell := &w.cells[column]
 	switch cell.State {
@@ -150,7 +157,7 @@ func (w *writer) appendColumn(dst []byte, field string, column int) (_ []byte, k
 	return dst, false, false
 }
 
-// failMissing records that the value of a column is unknown.
+// failMissing records that a column's value is unknown. Treating the value as NULL would publish a wrong record.
 func (w *writer) failMissing(field string, column int) {
 	if w.cells[column].State == event.CellDropped {
 		w.failTooLarge(field, column, ", so the column was not kept")
@@ -165,7 +172,7 @@ func (w *writer) failTooLarge(field string, column int, consequence string) {
 		return
 	}
 	detail := fmt.Sprintf("the row has %d bytes, limits.row allows %d", w.rowSize, w.rowLimit)
-	if w.rowLimit > 0 && w.rowSize <= w.rowLimit { // see rowscan.Rows.Next
+	if w.rowLimit > 0 && w.rowSize <= w.rowLimit { // rowscan.Rows.Next reports such a value as a row over the limit
 		detail = "the text of a JSON value exceeds the server's max_allowed_packet, so SELECT cannot return it"
 	}
 	w.fail(field, column, ReasonRowTooLarge, detail+consequence, nil)
@@ -174,6 +181,8 @@ func (w *writer) failTooLarge(field string, column int, consequence string) {
 // fill renders all parts of the record. It continues after an error, so that a dead letter is as complete as possible.
 func (w *writer) fill(rule *boundRule, position []byte, rowIndex int) {
 	rec := w.rec
+
+	// The topic, the key and the value come first. The debezium preset has its own code for them.
 	var key, val span
 	if rule.debezium != nil {
 		key, val = w.debezium(rule.debezium)
@@ -196,6 +205,9 @@ func (w *writer) fill(rule *boundRule, position []byte, rowIndex int) {
 			}
 		}
 	}
+
+	// The rule's headers follow those of the preset, and the position header is always the last one. The position is
+	// rendered even if the rule omits that header, because error messages identify the record by its position.
 	for i := range rule.headers {
 		w.header(&rule.headers[i])
 	}
@@ -208,14 +220,15 @@ func (w *writer) fill(rule *boundRule, position []byte, rowIndex int) {
 	if !omitsPosition {
 		w.addHeader(PositionHeader, positionSpan)
 	}
-	if rec.ID == nil {
+
+	if rec.ID == nil { // no header has rendered the id
 		rec.ID = w.id()
 	}
-	if rule.debezium == nil {
+	if rule.debezium == nil { // that preset has already set both
 		rec.TimestampMillis = w.timestamp(rule)
 		rec.Partition = w.partition(rule)
 	}
-	if len(rule.subject.parts) > 0 && !val.null {
+	if len(rule.subject.parts) > 0 && !val.null { // a tombstone has no schema
 		w.subject(rule)
 	}
 	if len(rule.partitionKey.parts) > 0 {
@@ -229,8 +242,8 @@ func (w *writer) fill(rule *boundRule, position []byte, rowIndex int) {
 	}
 }
 
-// beginValue makes rec.buf the value's buffer. It reserves room for a large value at once: the text of a long string,
-// even inside JSON, is barely longer than its bytes, and growing in steps would copy it repeatedly.
+// beginValue swaps the record's two buffers. All rendering appends to rec.buf, so until endValue it fills the buffer of
+// the value.
 func (w *writer) beginValue(t *boundTemplate) {
 	const large = 64 << 10
 	rec, size := w.rec, 0
@@ -239,6 +252,9 @@ func (w *writer) beginValue(t *boundTemplate) {
 			size += len(w.cells[c].Raw)
 		}
 	}
+
+	// Growing in steps would copy a large value repeatedly, so reserve its room at once. The text of a long string, even
+	// inside JSON, is barely longer than its bytes.
 	if size > large {
 		rec.value = slices.Grow(rec.value, size+size/64)
 	}
@@ -248,17 +264,22 @@ func (w *writer) beginValue(t *boundTemplate) {
 // endValue undoes the swap of beginValue.
 func (w *writer) endValue() { w.rec.buf, w.rec.value = w.rec.value, w.rec.buf }
 
-// topic sets rec.Topic. It uses the buffer's spare capacity for the text.
+// topic sets rec.Topic, or leaves it empty after an error.
 func (w *writer) topic(rule *boundRule) {
 	if rule.fixedTopic != "" {
 		w.rec.Topic = rule.fixedTopic
 		return
 	}
+
+	// Most tables have few topics, so comparing the column's raw bytes usually saves rendering and looking up the name.
 	cached := rule.recent.slot(w.cells)
 	if cached != nil && cached.topic != "" && bytes.Equal(cached.raw, w.cells[rule.recent.column].Raw) {
 		w.rec.Topic = cached.topic
 		return
 	}
+
+	// The record gets an interned string, so the text is needed only briefly. It stays in the buffer's spare capacity,
+	// where the next append overwrites it.
 	start := len(w.rec.buf)
 	m, ok := w.render("topic", &rule.topic)
 	text := w.rec.buf[start:]
@@ -271,17 +292,18 @@ func (w *writer) topic(rule *boundRule) {
 		w.fail("topic", p.column, ReasonNullTopic, "the topic column is NULL"+p.pathHint(), nil)
 		return
 	}
+
 	w.setTopic("topic", text)
 	if cached != nil {
 		cached.raw = append(cached.raw[:0], w.cells[rule.recent.column].Raw...)
-		cached.topic = w.rec.Topic
+		cached.topic = w.rec.Topic // empty for an invalid name, which leaves the slot unused
 	}
 }
 
 // setTopic sets rec.Topic if the name is valid and not reserved. It does not keep text.
 func (w *writer) setTopic(field string, text []byte) {
 	topic, found := w.router.topics.lookup(text)
-	if !found {
+	if !found { // only valid names are interned, so a known name needs no check
 		if err := CheckTopic(text); err != nil {
 			shown := string(text[:min(len(text), maxShown)])
 			w.fail(field, noColumn, ReasonInvalidTopic, "no broker accepts the topic name "+strconv.Quote(shown), err)
@@ -301,10 +323,10 @@ func (w *writer) setTopic(field string, text []byte) {
 // maxShown bounds the part of an invalid topic name that is reported.
 const maxShown = 256
 
-// keyOrValue renders the key or the value. NULL is poison unless allowNull is set.
+// keyOrValue renders the key or the value. Unless allowNull is set, a NULL is poison with the given reason.
 func (w *writer) keyOrValue(field string, t *boundTemplate, allowNull bool, reason Reason) span {
 	if len(t.parts) == 0 {
-		return span{null: true} // a rule without key
+		return span{null: true} // the rule has no key
 	}
 	m, ok := w.render(field, t)
 	if !ok {
@@ -316,8 +338,11 @@ func (w *writer) keyOrValue(field string, t *boundTemplate, allowNull bool, reas
 	return m
 }
 
-// render appends a template to the buffer. A NULL column yields a null span if it is the whole template, and is poison
-// next to other text. Nothing stays in the buffer if ok is false.
+// render appends a template to rec.buf, and returns the range of the text. If ok is false, the error has been recorded
+// and nothing was appended.
+//
+// What a NULL column becomes depends on the template. `{account}` gives a null span, and `{{"a":{account|json}}}` gives
+// {"a":null}. In `user-{account}` it is poison, because all such rows would otherwise share the text "user-".
 func (w *writer) render(field string, t *boundTemplate) (m span, ok bool) {
 	rec := w.rec
 	m.from = len(rec.buf)
@@ -325,11 +350,12 @@ func (w *writer) render(field string, t *boundTemplate) (m span, ok bool) {
 		m.to = len(rec.buf)
 		return m, true
 	}
+
 	for i := range t.parts {
 		p := &t.parts[i]
 		known, ok := w.evaluate(field, p)
 		switch {
-		case known || !ok || t.single:
+		case known || !ok || t.single: // only a NULL next to other text needs a decision
 		case p.endsAsJSON():
 			rec.buf, known = append(rec.buf, "null"...), true
 		default:
@@ -346,7 +372,8 @@ func (w *writer) render(field string, t *boundTemplate) (m span, ok bool) {
 	return m, true
 }
 
-// appendBare is the fast path for a bare column. If that is NULL or poison, it does nothing and returns false.
+// appendBare is the fast path for a column without a path or a filter. If the column has no valid value, appendBare
+// returns false and records no error, so that the caller can take the general path.
 func (w *writer) appendBare(column int) bool {
 	cell := &w.cells[column]
 	if cell.State != event.CellValue {
@@ -368,6 +395,8 @@ func (w *writer) header(h *boundHeader) {
 		return
 	}
 	w.addHeader(h.name, m)
+
+	// The default preset has the id in a header. Sharing those bytes saves decoding the column twice.
 	if h.value.bare && h.value.parts[0].column == w.binding.id {
 		w.rec.ID = cut(w.rec.buf, m)
 	}

@@ -20,13 +20,14 @@ type Options struct {
 	MaxTopics int
 }
 
-// Router turns rows into records. A Router and its Bindings must be used by one goroutine.
+// Router turns rows into records. It has caches and scratch space but no lock, so only one goroutine at a time may use
+// a Router and its Bindings.
 type Router struct {
 	rules       []rule
 	configured  []Rule                    // as configured, to recompile a pattern's rule for each table
-	byName      map[TableName]*tableRules // of tables that were bound
+	byName      map[TableName]*tableRules // caches the results of rulesFor
 	foldCase    bool
-	topics      *interner
+	topics      *interner // the valid topic names that rows have produced
 	reserved    map[string]string
 	headerNames *interner // header names from spread columns
 	subjects    *interner
@@ -66,6 +67,7 @@ func New(o Options) (*Router, error) {
 		reserved:    o.Reserved,
 		headerNames: newInterner(maxHeaderNames),
 	}
+
 	var faults Faults
 	if len(o.Rules) == 0 {
 		faults = append(faults, Fault{Field: "table", Text: "missing: at least one table is needed"})
@@ -77,7 +79,7 @@ func New(o Options) (*Router, error) {
 			faults = append(faults, Fault{i, "topic", reservedText(compiled.fixedTopic, what)})
 		}
 		if compiled.table == (TableName{}) {
-			continue
+			continue // the table's name is invalid, which compileRule has reported
 		}
 		faults = append(faults, r.conflicts(compiled)...)
 		r.rules = append(r.rules, compiled)
@@ -88,14 +90,14 @@ func New(o Options) (*Router, error) {
 	return r, nil
 }
 
-// rulesFor returns the rules of a table, or nil if it has none. Case is ignored if fold, the server's setting, or
-// r.foldCase is set.
+// rulesFor returns the rules of a table, or nil if it has none. fold is set if the server ignores case in table names.
 func (r *Router) rulesFor(name TableName, fold bool) *tableRules {
 	fold = fold || r.foldCase
 	key := name.key(fold)
 	if t, known := r.byName[key]; known {
 		return t
 	}
+
 	t := &tableRules{}
 	for _, one := range r.rules {
 		if !one.table.Covers(name, fold) {
@@ -111,8 +113,9 @@ func (r *Router) rulesFor(name TableName, fold bool) *tableRules {
 	if len(t.rules) == 0 {
 		return nil
 	}
+
 	t.resolveUnmatched()
-	if len(r.byName) >= maxKeptTables {
+	if len(r.byName) >= maxKeptTables { // a pattern can match any number of tables
 		clear(r.byName)
 	}
 	r.byName[key] = t
@@ -128,6 +131,7 @@ func (r *Router) conflicts(next rule) Faults {
 			same = append(same, e)
 		}
 	}
+
 	for _, e := range same {
 		if e.table.key(r.foldCase) == next.table.key(r.foldCase) &&
 			e.otherwise != "" && next.otherwise != "" && e.otherwise != next.otherwise {
@@ -136,6 +140,7 @@ func (r *Router) conflicts(next rule) Faults {
 			break
 		}
 	}
+
 	if by, yes := unreachable(next, same); yes {
 		field := "table"
 		if len(next.when) > 0 {

@@ -22,6 +22,9 @@ func (w *writer) spread(h *boundHeader) {
 	if !known || !ok || len(text) == 0 {
 		return
 	}
+
+	// The headers are appended to rec.buf, so the object moves to rec.scratch. Unless the text is already JSON as MySQL
+	// prints it, the move also validates and reformats the text.
 	var err error
 	if h.normalized {
 		rec.scratch = append(rec.scratch[:0], text...)
@@ -37,16 +40,18 @@ func (w *writer) spread(h *boundHeader) {
 		err = errNotObject
 	}
 	if err != nil {
-		rec.Headers = rec.Headers[:headers]
+		rec.Headers = rec.Headers[:headers] // a dead letter gets all of these headers or none
 		w.fail(h.field, p.column, ReasonInvalidHeaders, "the column cannot be spread into headers", err)
 	}
 }
 
+// spreadMember adds the header for one member. name and value are JSON texts.
 func (w *writer) spreadMember(name, value []byte) error {
 	rec := w.rec
 	from := len(rec.buf)
 	rec.buf = jsonpath.AppendUnquoted(rec.buf, name)
 	name, rec.buf = rec.buf[from:], rec.buf[:from]
+
 	key, found := w.router.headerNames.lookup(name)
 	if !found {
 		if err := checkHeaderName(name); err != nil {
@@ -58,6 +63,7 @@ func (w *writer) spreadMember(name, value []byte) error {
 			key = w.router.headerNames.add(name)
 		}
 	}
+
 	rec.buf = jsonpath.AppendUnquoted(rec.buf, value)
 	w.addHeader(key, span{from: from, to: len(rec.buf), null: string(value) == "null"})
 	return nil

@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// template is a compiled `text {column} {column|filter}`: literals and columns in turn.
+// template is a parsed text such as `order.{kind|lower}`, which has two parts: a literal, and a column with a filter.
 type template struct {
 	parts []part
 }
@@ -28,10 +28,11 @@ func parseTemplate(text string) (template, error) {
 			literal.WriteString(rest)
 			break
 		}
+
 		literal.WriteString(rest[:at])
 		brace := rest[at]
 		rest = rest[at+1:]
-		if rest != "" && rest[0] == brace {
+		if rest != "" && rest[0] == brace { // a doubled brace is literal text
 			literal.WriteByte(brace)
 			rest = rest[1:]
 			continue
@@ -39,6 +40,7 @@ func parseTemplate(text string) (template, error) {
 		if brace == '}' {
 			return template{}, errors.New("} without {: double a literal brace")
 		}
+
 		column, after, err := parseReference(rest)
 		if err != nil {
 			return template{}, err
