@@ -39,31 +39,31 @@ type Tracker struct {
 	// ring holds the transactions in flight: entry i of them, for
 	// 0 <= i < count, is ring[(head+i) & (len(ring)-1)] and has the sequence
 	// number first+i. len(ring) is a power of two.
-	ring  []entry
-	head  int
-	count int
-	first uint64
+	ring     []entry
+	head     int
+	count    int
+	firstSeq uint64
 
-	// set is the start position and everything that left the ring.
-	set gtid.Set
-	// last describes the last transaction that left the ring, if hasLast.
-	last    coordinates
-	hasLast bool
-	// progress is that of the snapshot, or nil.
-	progress *Snapshot
+	// doneSet is the start position and everything that left the ring.
+	doneSet gtid.Set
+	// lastDone describes the last transaction that left the ring, if hasLast.
+	lastDone coordinates
+	hasDone  bool
+	// snapshot is that of the snapshot, or nil.
+	snapshot *Snapshot
 	// generation counts the changes of set that are worth a save.
 	generation uint64
-	// setCopy is a clone of set, or nil if set has changed since. It is shared with callers and never modified.
-	setCopy *gtid.Set
+	// sharedSet is a clone of set, or nil if set has changed since. It is shared with callers and never modified.
+	sharedSet *gtid.Set
 
 	// records is the sum of outstanding over the ring.
 	records int
-	// extra is the sum of len(more) over the ring.
-	extra int
+	// extraRanges is the sum of len(more) over the ring.
+	extraRanges int
 
 	// gather merges the transactions that close between two marks. marked is the newest transaction before the last mark.
-	gather bool
-	marked uint64
+	gather    bool
+	markedSeq uint64
 
 	// observe, if not nil, is called for each done transaction with records.
 	observe func(commitMicros int64)
@@ -72,35 +72,35 @@ type Tracker struct {
 // entry is a transaction in flight. The entry at the head of the ring is never
 // done: it would have left.
 type entry struct {
-	// one is the first range, inline so that a typical transaction allocates nothing. more holds the others.
-	one  gtid.Range
-	more []gtid.Range
+	// firstRange is the first range, inline so that a typical transaction allocates nothing. more holds the others.
+	firstRange gtid.Range
+	moreRanges []gtid.Range
 	// outstanding = published - acknowledged >= 0.
 	outstanding int
-	// published is set once a record is announced. An entry that closes without one is empty. Consecutive empty entries
+	// hasRecords is set once a record is announced. An entry that closes without one is empty. Consecutive empty entries
 	// are merged, unless a mark lies between them.
-	published bool
+	hasRecords bool
 	// closed can be false only in the ring's last entry.
 	closed bool
-	// own marks a transaction that only wrote the relay's checkpoint.
-	own bool
+	// ownSave marks a transaction that only wrote the relay's checkpoint.
+	ownSave bool
 	// lost holds GTIDs to remove from the set. Such an entry is never merged.
 	lost *gtid.Set
-	// selected marks snapshot rows, which have no GTID. one and more are then unused, and at has the time of the SELECT.
+	// fromSelect marks snapshot rows, which have no GTID. one and more are then unused, and at has the time of the SELECT.
 	// progress applies once the rows are done, and is nil before Read.
-	selected bool
-	progress *Snapshot
-	at       coordinates
-	// times are the commit times of gathered transactions with records.
-	times []int64
+	fromSelect bool
+	snapshot   *Snapshot
+	coords     coordinates
+	// commitTimes are the commit times of gathered transactions with records.
+	commitTimes []int64
 }
 
-// oldest returns the commit time of the entry's first transaction.
-func (e *entry) oldest() int64 {
-	if len(e.times) > 0 {
-		return e.times[0]
+// oldestCommit returns the commit time of the entry's first transaction.
+func (e *entry) oldestCommit() int64 {
+	if len(e.commitTimes) > 0 {
+		return e.commitTimes[0]
 	}
-	return e.at.commitMicros
+	return e.coords.commitMicros
 }
 
 // coordinates are a transaction's commit time, GTID and end in the binlog.
@@ -108,11 +108,11 @@ type coordinates struct {
 	commitMicros int64
 	file         string
 	position     uint64
-	last         gtid.GTID
+	id           gtid.GTID
 }
 
 func (e *entry) done() bool  { return e.closed && e.outstanding == 0 }
-func (e *entry) empty() bool { return e.closed && !e.published && e.lost == nil && !e.selected }
+func (e *entry) empty() bool { return e.closed && !e.hasRecords && e.lost == nil && !e.fromSelect }
 
 const (
 	entryBytes = int(unsafe.Sizeof(entry{}))
@@ -160,7 +160,7 @@ type Position struct {
 
 // NewTracker returns a Tracker that begins after start, which it copies.
 func NewTracker(start *gtid.Set) *Tracker {
-	return &Tracker{set: *start.Clone(), first: 1, ring: make([]entry, minRing)}
+	return &Tracker{doneSet: *start.Clone(), firstSeq: 1, ring: make([]entry, minRing)}
 }
 
 // Observe sets f to be called, in order, with the commit time of each done transaction that has records. f runs under
@@ -176,31 +176,32 @@ func (t *Tracker) Gather() { t.gather = true }
 func (t *Tracker) Begin(tx Transaction) uint64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.begin(tx, false)
+	return t.beginLocked(tx, false)
 }
 
-func (t *Tracker) begin(tx Transaction, own bool) uint64 {
+func (t *Tracker) beginLocked(tx Transaction, own bool) uint64 {
 	if len(tx.Ranges) == 0 {
 		panic("checkpoint: a transaction without GTID")
 	}
-	e := t.push()
-	*e = entry{one: tx.Ranges[0], own: own, at: coordinates{tx.CommitMicros, tx.BinlogFile, tx.BinlogPosition, tx.Last}}
+	e := t.pushLocked()
+	*e = entry{firstRange: tx.Ranges[0], ownSave: own,
+		coords: coordinates{tx.CommitMicros, tx.BinlogFile, tx.BinlogPosition, tx.Last}}
 	if len(tx.Ranges) > 1 {
-		e.more = slices.Clone(tx.Ranges[1:])
-		t.extra += len(e.more)
+		e.moreRanges = slices.Clone(tx.Ranges[1:])
+		t.extraRanges += len(e.moreRanges)
 	}
-	return t.first + uint64(t.count) - 1
+	return t.firstSeq + uint64(t.count) - 1
 }
 
 // Snapshot sets the initial progress of the snapshot. Call it before using the Tracker.
-func (t *Tracker) Snapshot(s *Snapshot) { t.progress = s }
+func (t *Tracker) Snapshot(s *Snapshot) { t.snapshot = s }
 
 // BeginRows is Begin for snapshot rows that were selected at micros, in microseconds since 1970. Read closes them.
 func (t *Tracker) BeginRows(micros int64) uint64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	*t.push() = entry{selected: true, at: coordinates{commitMicros: micros}}
-	return t.first + uint64(t.count) - 1
+	*t.pushLocked() = entry{fromSelect: true, coords: coordinates{commitMicros: micros}}
+	return t.firstSeq + uint64(t.count) - 1
 }
 
 // Read closes the rows that BeginRows opened. Once their records are acknowledged, the snapshot's progress is s, which
@@ -208,21 +209,21 @@ func (t *Tracker) BeginRows(micros int64) uint64 {
 func (t *Tracker) Read(seq uint64, s *Snapshot) Advance {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.entry(seq).progress = s
-	t.close(seq)
-	return t.advance()
+	t.entryLocked(seq).snapshot = s
+	t.closeLocked(seq)
+	return t.advanceLocked()
 }
 
-// push adds an entry at the end of the ring.
-func (t *Tracker) push() *entry {
-	if t.count > 0 && !t.entry(t.first+uint64(t.count)-1).closed {
+// pushLocked adds an entry at the end of the ring.
+func (t *Tracker) pushLocked() *entry {
+	if t.count > 0 && !t.entryLocked(t.firstSeq+uint64(t.count)-1).closed {
 		panic("checkpoint: a transaction begins while the one before is open")
 	}
 	if t.count == len(t.ring) {
-		t.grow()
+		t.growLocked()
 	}
 	t.count++
-	return t.entry(t.first + uint64(t.count) - 1)
+	return t.entryLocked(t.firstSeq + uint64(t.count) - 1)
 }
 
 // Published announces n records of the open transaction seq. Call it before enqueuing them: an acknowledgement can
@@ -230,11 +231,11 @@ func (t *Tracker) push() *entry {
 func (t *Tracker) Published(seq uint64, n int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	e := t.entry(seq)
+	e := t.entryLocked(seq)
 	if e.closed || n < 1 {
 		panic(fmt.Sprintf("checkpoint: %d records of transaction %d announced, closed=%t", n, seq, e.closed))
 	}
-	e.published = true
+	e.hasRecords = true
 	e.outstanding += n
 	t.records += n
 }
@@ -244,12 +245,12 @@ func (t *Tracker) Published(seq uint64, n int) {
 func (t *Tracker) Close(seq uint64) Advance {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.close(seq)
-	return t.advance()
+	t.closeLocked(seq)
+	return t.advanceLocked()
 }
 
-func (t *Tracker) close(seq uint64) {
-	e := t.entry(seq)
+func (t *Tracker) closeLocked(seq uint64) {
+	e := t.entryLocked(seq)
 	if e.closed {
 		panic(fmt.Sprintf("checkpoint: transaction %d closed twice", seq))
 	}
@@ -257,50 +258,50 @@ func (t *Tracker) close(seq uint64) {
 	if t.count == 1 {
 		return
 	}
-	before := t.entry(seq - 1)
-	if seq-1 > t.marked && before.lost == nil && before.selected == e.selected &&
+	before := t.entryLocked(seq - 1)
+	if seq-1 > t.markedSeq && before.lost == nil && before.fromSelect == e.fromSelect &&
 		(t.gather || e.empty() && before.empty()) {
-		t.merge(before, e)
+		t.mergeLocked(before, e)
 	}
 }
 
-// merge appends the entry at the end of the ring to the one before it.
-func (t *Tracker) merge(to, from *entry) {
-	if to.published && len(to.times) == 0 {
-		to.times = append(to.times, to.at.commitMicros)
+// mergeLocked appends the entry at the end of the ring to the one before it.
+func (t *Tracker) mergeLocked(to, from *entry) {
+	if to.hasRecords && len(to.commitTimes) == 0 {
+		to.commitTimes = append(to.commitTimes, to.coords.commitMicros)
 	}
-	if from.published {
-		to.times = append(to.times, from.at.commitMicros)
-		to.published = true
+	if from.hasRecords {
+		to.commitTimes = append(to.commitTimes, from.coords.commitMicros)
+		to.hasRecords = true
 		to.outstanding += from.outstanding
 	}
-	to.progress = from.progress
-	if !to.selected {
-		t.extra -= len(to.more) + len(from.more)
-		to.add(from.one)
-		for _, r := range from.more {
-			to.add(r)
+	to.snapshot = from.snapshot
+	if !to.fromSelect {
+		t.extraRanges -= len(to.moreRanges) + len(from.moreRanges)
+		to.addRange(from.firstRange)
+		for _, r := range from.moreRanges {
+			to.addRange(r)
 		}
-		t.extra += len(to.more)
+		t.extraRanges += len(to.moreRanges)
 	}
-	to.at = from.at
-	to.own = to.own && from.own
+	to.coords = from.coords
+	to.ownSave = to.ownSave && from.ownSave
 	*from = entry{}
 	t.count--
 }
 
-// add adds r to the entry's ranges. The binlog of a server with several sources alternates between a few UUIDs, so it
+// addRange adds r to the entry's ranges. The binlog of a server with several sources alternates between a few UUIDs, so it
 // tries to extend each of the newest ranges.
-func (e *entry) add(r gtid.Range) {
-	if extend(&e.one, r) {
+func (e *entry) addRange(r gtid.Range) {
+	if extend(&e.firstRange, r) {
 		return
 	}
-	for i := len(e.more) - 1; i >= max(0, len(e.more)-8); i-- {
-		if extend(&e.more[i], r) {
+	for i := len(e.moreRanges) - 1; i >= max(0, len(e.moreRanges)-8); i-- {
+		if extend(&e.moreRanges[i], r) {
 			return
 		}
 	}
-	e.more = append(e.more, r)
+	e.moreRanges = append(e.moreRanges, r)
 }
 
 // extend lengthens to by r if r begins right after it.
@@ -322,8 +323,8 @@ func (t *Tracker) SkipOwn(tx Transaction) Advance { return t.skip(tx, true) }
 func (t *Tracker) skip(tx Transaction, own bool) Advance {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.close(t.begin(tx, own))
-	return t.advance()
+	t.closeLocked(t.beginLocked(tx, own))
+	return t.advanceLocked()
 }
 
 // Forget removes transactions that the source has lost from the position, once everything before is done. Later
@@ -331,12 +332,12 @@ func (t *Tracker) skip(tx Transaction, own bool) Advance {
 func (t *Tracker) Forget(lost *gtid.Set) Advance {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	at := t.last
+	at := t.lastDone
 	if t.count > 0 {
-		at = t.entry(t.first + uint64(t.count) - 1).at
+		at = t.entryLocked(t.firstSeq + uint64(t.count) - 1).coords
 	}
-	*t.push() = entry{closed: true, lost: lost, at: at}
-	return t.advance()
+	*t.pushLocked() = entry{closed: true, lost: lost, coords: at}
+	return t.advanceLocked()
 }
 
 // Acked acknowledges one record for each element of seqs, which is the sequence number of the record's transaction.
@@ -345,19 +346,19 @@ func (t *Tracker) Acked(seqs []uint64) Advance {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, seq := range seqs {
-		e := t.entry(seq)
+		e := t.entryLocked(seq)
 		if e.outstanding == 0 {
 			panic(fmt.Sprintf("checkpoint: an acknowledgement too many for transaction %d", seq))
 		}
 		e.outstanding--
 	}
 	t.records -= len(seqs)
-	return t.advance()
+	return t.advanceLocked()
 }
 
 // Mark is a point in the stream of announced records.
 type Mark struct {
-	last        uint64 // the newest transaction in flight; first-1 if none is
+	lastSeq     uint64 // the newest transaction in flight; first-1 if none is
 	outstanding int    // its outstanding records
 }
 
@@ -366,27 +367,27 @@ type Mark struct {
 func (t *Tracker) Mark() (Mark, Position) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	p := t.position()
-	m := Mark{last: t.first + uint64(t.count) - 1}
-	t.marked = m.last
-	p.Set = p.Set.Clone() // setCopy is shared
+	p := t.positionLocked()
+	m := Mark{lastSeq: t.firstSeq + uint64(t.count) - 1}
+	t.markedSeq = m.lastSeq
+	p.Set = p.Set.Clone() // sharedSet must not be modified
 	for i := range t.count {
 		e := &t.ring[(t.head+i)&(len(t.ring)-1)]
 		m.outstanding = e.outstanding
 		if !e.closed {
 			break
 		}
-		if e.selected {
-			p.Snapshot = e.progress
+		if e.fromSelect {
+			p.Snapshot = e.snapshot
 			p.Generation++
 			continue
 		}
-		e.changeSet(p.Set)
+		e.applyTo(p.Set)
 		p.Done = true
-		p.LastCommitMicros = e.at.commitMicros
-		p.Last = e.at.last
-		p.BinlogFile, p.BinlogPosition = e.at.file, e.at.position
-		if !e.own {
+		p.LastCommitMicros = e.coords.commitMicros
+		p.Last = e.coords.id
+		p.BinlogFile, p.BinlogPosition = e.coords.file, e.coords.position
+		if !e.ownSave {
 			p.Generation++
 		}
 	}
@@ -400,44 +401,44 @@ func (t *Tracker) AckedThrough(m Mark) Advance {
 	defer t.mu.Unlock()
 	for i := range t.count {
 		e := &t.ring[(t.head+i)&(len(t.ring)-1)]
-		seq := t.first + uint64(i)
-		if seq > m.last {
+		seq := t.firstSeq + uint64(i)
+		if seq > m.lastSeq {
 			break
 		}
 		n := e.outstanding
-		if seq == m.last {
+		if seq == m.lastSeq {
 			n = m.outstanding
 		}
 		e.outstanding -= n
 		t.records -= n
 	}
-	return t.advance()
+	return t.advanceLocked()
 }
 
-// advance removes the done prefix from the ring.
-func (t *Tracker) advance() Advance {
+// advanceLocked removes the done prefix from the ring.
+func (t *Tracker) advanceLocked() Advance {
 	a := Advance{}
 	for t.count > 0 && t.ring[t.head].done() {
 		e := &t.ring[t.head]
-		if e.selected {
-			t.progress = e.progress
+		if e.fromSelect {
+			t.snapshot = e.snapshot
 		} else {
-			e.changeSet(&t.set)
-			t.extra -= len(e.more)
-			t.last, t.hasLast = e.at, true
-			if e.published && t.observe != nil {
+			e.applyTo(&t.doneSet)
+			t.extraRanges -= len(e.moreRanges)
+			t.lastDone, t.hasDone = e.coords, true
+			if e.hasRecords && t.observe != nil {
 				e.report(t.observe)
 			}
-			t.setCopy = nil
+			t.sharedSet = nil
 		}
-		if !e.own {
+		if !e.ownSave {
 			t.generation++
 		}
 		a.Transactions++
-		a.LastSeq = t.first
+		a.LastSeq = t.firstSeq
 		*e = entry{}
 		t.head = (t.head + 1) & (len(t.ring) - 1)
-		t.first++
+		t.firstSeq++
 		t.count--
 	}
 	a.InFlight, a.Records = t.count, t.records
@@ -446,22 +447,22 @@ func (t *Tracker) advance() Advance {
 
 // report calls observe for each of the entry's transactions with records.
 func (e *entry) report(observe func(int64)) {
-	if len(e.times) == 0 {
-		observe(e.at.commitMicros)
+	if len(e.commitTimes) == 0 {
+		observe(e.coords.commitMicros)
 	}
-	for _, at := range e.times {
+	for _, at := range e.commitTimes {
 		observe(at)
 	}
 }
 
-// changeSet applies the entry to set.
-func (e *entry) changeSet(set *gtid.Set) {
+// applyTo applies the entry to set.
+func (e *entry) applyTo(set *gtid.Set) {
 	if e.lost != nil {
 		set.Subtract(e.lost)
 		return
 	}
-	includeIn(set, e.one)
-	for _, r := range e.more {
+	includeIn(set, e.firstRange)
+	for _, r := range e.moreRanges {
 		includeIn(set, r)
 	}
 }
@@ -474,16 +475,16 @@ func includeIn(set *gtid.Set, r gtid.Range) {
 	set.AddRange(r)
 }
 
-func (t *Tracker) entry(seq uint64) *entry {
-	i := seq - t.first
-	if seq < t.first || i >= uint64(t.count) {
-		panic(fmt.Sprintf("checkpoint: transaction %d is not in flight (%d from %d)", seq, t.count, t.first))
+func (t *Tracker) entryLocked(seq uint64) *entry {
+	i := seq - t.firstSeq
+	if seq < t.firstSeq || i >= uint64(t.count) {
+		panic(fmt.Sprintf("checkpoint: transaction %d is not in flight (%d from %d)", seq, t.count, t.firstSeq))
 	}
 	return &t.ring[(t.head+int(i))&(len(t.ring)-1)]
 }
 
-// grow doubles the ring. It never shrinks, since the caller's in-flight limit bounds it.
-func (t *Tracker) grow() {
+// growLocked doubles the ring. It never shrinks, since the caller's in-flight limit bounds it.
+func (t *Tracker) growLocked() {
 	ring := make([]entry, 2*len(t.ring))
 	end := min(t.head+t.count, len(t.ring))
 	k := copy(ring, t.ring[t.head:end])
@@ -503,27 +504,27 @@ func (t *Tracker) InFlight() int {
 func (t *Tracker) Position() Position {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.position()
+	return t.positionLocked()
 }
 
-func (t *Tracker) position() Position {
-	if t.setCopy == nil {
-		t.setCopy = t.set.Clone()
+func (t *Tracker) positionLocked() Position {
+	if t.sharedSet == nil {
+		t.sharedSet = t.doneSet.Clone()
 	}
 	p := Position{
-		Set: t.setCopy, Generation: t.generation, Snapshot: t.progress,
-		Done: t.hasLast, LastCommitMicros: t.last.commitMicros, Last: t.last.last,
-		BinlogFile: t.last.file, BinlogPosition: t.last.position,
+		Set: t.sharedSet, Generation: t.generation, Snapshot: t.snapshot,
+		Done: t.hasDone, LastCommitMicros: t.lastDone.commitMicros, Last: t.lastDone.id,
+		BinlogFile: t.lastDone.file, BinlogPosition: t.lastDone.position,
 		InFlight: t.count, Records: t.records,
-		HeldBytes: t.count*entryBytes + t.extra*rangeBytes,
+		HeldBytes: t.count*entryBytes + t.extraRanges*rangeBytes,
 	}
 	if t.gather {
 		for i := range t.count {
-			p.InFlight += max(1, len(t.ring[(t.head+i)&(len(t.ring)-1)].times)) - 1
+			p.InFlight += max(1, len(t.ring[(t.head+i)&(len(t.ring)-1)].commitTimes)) - 1
 		}
 	}
 	if t.count > 0 {
-		p.OldestCommitMicros = t.ring[t.head].oldest()
+		p.OldestCommitMicros = t.ring[t.head].oldestCommit()
 	}
 	return p
 }
@@ -532,12 +533,12 @@ func (t *Tracker) position() Position {
 func (t *Tracker) Lookup(seq uint64) (Transaction, bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if seq < t.first || seq-t.first >= uint64(t.count) {
+	if seq < t.firstSeq || seq-t.firstSeq >= uint64(t.count) {
 		return Transaction{}, false
 	}
-	e := t.entry(seq)
+	e := t.entryLocked(seq)
 	return Transaction{
-		Ranges:       append([]gtid.Range{e.one}, e.more...),
-		CommitMicros: e.at.commitMicros, BinlogFile: e.at.file, BinlogPosition: e.at.position, Last: e.at.last,
+		Ranges: append([]gtid.Range{e.firstRange}, e.moreRanges...), CommitMicros: e.coords.commitMicros,
+		BinlogFile: e.coords.file, BinlogPosition: e.coords.position, Last: e.coords.id,
 	}, true
 }
