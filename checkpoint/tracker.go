@@ -190,7 +190,7 @@ func (t *Tracker) beginLocked(tx Transaction, own bool) uint64 {
 		e.moreRanges = slices.Clone(tx.Ranges[1:])
 		t.extraRanges += len(e.moreRanges)
 	}
-	return t.firstSeq + uint64(t.count) - 1
+	return t.lastSeqLocked()
 }
 
 // Snapshot sets the initial progress of the snapshot. Call it before using the Tracker.
@@ -201,7 +201,7 @@ func (t *Tracker) BeginRows(micros int64) uint64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	*t.pushLocked() = entry{fromSelect: true, coords: coordinates{commitMicros: micros}}
-	return t.firstSeq + uint64(t.count) - 1
+	return t.lastSeqLocked()
 }
 
 // Read closes the rows that BeginRows opened. Once their records are acknowledged, the snapshot's progress is s, which
@@ -216,14 +216,14 @@ func (t *Tracker) Read(seq uint64, s *Snapshot) Advance {
 
 // pushLocked adds an entry at the end of the ring.
 func (t *Tracker) pushLocked() *entry {
-	if t.count > 0 && !t.entryLocked(t.firstSeq+uint64(t.count)-1).closed {
+	if t.count > 0 && !t.entryLocked(t.lastSeqLocked()).closed {
 		panic("checkpoint: a transaction begins while the one before is open")
 	}
 	if t.count == len(t.ring) {
 		t.growLocked()
 	}
 	t.count++
-	return t.entryLocked(t.firstSeq + uint64(t.count) - 1)
+	return t.entryLocked(t.lastSeqLocked())
 }
 
 // Published announces n records of the open transaction seq. Call it before enqueuing them: an acknowledgement can
@@ -259,8 +259,8 @@ func (t *Tracker) closeLocked(seq uint64) {
 		return
 	}
 	before := t.entryLocked(seq - 1)
-	if seq-1 > t.markedSeq && before.lost == nil && before.fromSelect == e.fromSelect &&
-		(t.gather || e.empty() && before.empty()) {
+	mayMerge := seq-1 > t.markedSeq && before.lost == nil && before.fromSelect == e.fromSelect
+	if mayMerge && (t.gather || e.empty() && before.empty()) {
 		t.mergeLocked(before, e)
 	}
 }
@@ -334,7 +334,7 @@ func (t *Tracker) Forget(lost *gtid.Set) Advance {
 	defer t.mu.Unlock()
 	at := t.lastDone
 	if t.count > 0 {
-		at = t.entryLocked(t.firstSeq + uint64(t.count) - 1).coords
+		at = t.entryLocked(t.lastSeqLocked()).coords
 	}
 	*t.pushLocked() = entry{closed: true, lost: lost, coords: at}
 	return t.advanceLocked()
@@ -368,11 +368,11 @@ func (t *Tracker) Mark() (Mark, Position) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	p := t.positionLocked()
-	m := Mark{lastSeq: t.firstSeq + uint64(t.count) - 1}
+	m := Mark{lastSeq: t.lastSeqLocked()}
 	t.markedSeq = m.lastSeq
 	p.Set = p.Set.Clone() // sharedSet must not be modified
 	for i := range t.count {
-		e := &t.ring[(t.head+i)&(len(t.ring)-1)]
+		e := t.nthLocked(i)
 		m.outstanding = e.outstanding
 		if !e.closed {
 			break
@@ -383,9 +383,7 @@ func (t *Tracker) Mark() (Mark, Position) {
 			continue
 		}
 		e.applyTo(p.Set)
-		p.Done = true
-		p.LastCommitMicros = e.coords.commitMicros
-		p.Last = e.coords.id
+		p.Done, p.LastCommitMicros, p.Last = true, e.coords.commitMicros, e.coords.id
 		p.BinlogFile, p.BinlogPosition = e.coords.file, e.coords.position
 		if !e.ownSave {
 			p.Generation++
@@ -400,7 +398,7 @@ func (t *Tracker) AckedThrough(m Mark) Advance {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for i := range t.count {
-		e := &t.ring[(t.head+i)&(len(t.ring)-1)]
+		e := t.nthLocked(i)
 		seq := t.firstSeq + uint64(i)
 		if seq > m.lastSeq {
 			break
@@ -480,8 +478,14 @@ func (t *Tracker) entryLocked(seq uint64) *entry {
 	if seq < t.firstSeq || i >= uint64(t.count) {
 		panic(fmt.Sprintf("checkpoint: transaction %d is not in flight (%d from %d)", seq, t.count, t.firstSeq))
 	}
-	return &t.ring[(t.head+int(i))&(len(t.ring)-1)]
+	return t.nthLocked(int(i))
 }
+
+// nthLocked returns entry i of those in flight, counting from the oldest.
+func (t *Tracker) nthLocked(i int) *entry { return &t.ring[(t.head+i)&(len(t.ring)-1)] }
+
+// lastSeqLocked returns the sequence number of the newest entry, or firstSeq-1 if the ring is empty.
+func (t *Tracker) lastSeqLocked() uint64 { return t.firstSeq + uint64(t.count) - 1 }
 
 // growLocked doubles the ring. It never shrinks, since the caller's in-flight limit bounds it.
 func (t *Tracker) growLocked() {
@@ -520,7 +524,7 @@ func (t *Tracker) positionLocked() Position {
 	}
 	if t.gather {
 		for i := range t.count {
-			p.InFlight += max(1, len(t.ring[(t.head+i)&(len(t.ring)-1)].commitTimes)) - 1
+			p.InFlight += max(1, len(t.nthLocked(i).commitTimes)) - 1
 		}
 	}
 	if t.count > 0 {
