@@ -50,7 +50,8 @@ type envelope struct {
 	OpenCodes    []problem.Code    `json:"open_codes,omitempty"`
 }
 
-// content is the inner object.
+// content is the inner object. It must have the same fields as Checkpoint, because the two types are converted into
+// each other. The fields that are tagged "-" are stored in the envelope instead.
 type content struct {
 	Name           string            `json:"name"`
 	GTIDSet        *gtid.Set         `json:"gtid_set"`
@@ -101,12 +102,14 @@ func Marshal(c *Checkpoint) ([]byte, error) {
 	if err := c.validate(); err != nil {
 		return nil, invalid(err.Error())
 	}
+
 	in := toStored(c)
 	in.Time, in.Paused = c.Time.UTC(), c.Paused.UTC()
 	compact, err := json.Marshal(in)
 	if err != nil {
 		return nil, invalid(err.Error())
 	}
+
 	out, err := json.MarshalIndent(envelope{
 		Format: format, Version: c.version(), Checksum: checksum(compact), Content: compact,
 		KafkaCluster: c.KafkaCluster, Origin: c.Origin, Retired: c.Retired, RuleHistory: c.RuleHistory,
@@ -188,6 +191,7 @@ func Unmarshal(data []byte, name string) (*Checkpoint, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var in storedContent
 	decoder := json.NewDecoder(bytes.NewReader(env.Content))
 	decoder.DisallowUnknownFields()
@@ -201,6 +205,7 @@ func Unmarshal(data []byte, name string) (*Checkpoint, error) {
 	if in.Name != name {
 		return nil, refuse(ErrForeign, hintForeign, "it belongs to the relay %q, but this relay is named %q", in.Name, name)
 	}
+
 	for i, l := range c.Losses {
 		c.Losses[i].Rows = env.LossRows[l.ID]
 	}
@@ -226,6 +231,7 @@ func openEnvelope(data []byte) (envelope, error) {
 	case data[0] != '{':
 		return env, refuse(ErrForeign, hintForeign, "it is not a JSON object")
 	}
+
 	decoder := json.NewDecoder(bytes.NewReader(data))
 	err := decoder.Decode(&env)
 	switch {
@@ -243,6 +249,7 @@ func openEnvelope(data []byte) (envelope, error) {
 	case len(bytes.TrimSpace(data[decoder.InputOffset():])) > 0:
 		return env, damaged("something follows the checkpoint")
 	}
+
 	var compact bytes.Buffer
 	if err := json.Compact(&compact, env.Content); err != nil {
 		return env, damaged("it has no content")

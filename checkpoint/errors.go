@@ -44,7 +44,7 @@ type Error struct {
 	Err error
 	// Passing is set if the error is transient, as with an unreachable server, so a retry may succeed.
 	Passing bool
-	// Denied is set if the account lacks a privilege or its password is refused, so a retry succeeds once that is mended.
+	// Denied is set if the account lacks a privilege or its password is refused. A retry succeeds once that is fixed.
 	Denied bool
 	// Hint says what an operator can do; may be empty. It is left out of the message, so that it can be shown separately.
 	Hint string

@@ -6,8 +6,9 @@ import (
 	"outbox-relay/binlog/gtid"
 )
 
-// Stalled says what is published beyond a position that waits for stalled topics. A restart reads from the position
-// and leaves out those rows. Dropping it is always safe: the rows are then repeated.
+// Stalled records which rows after the checkpoint's position are already published, while that position waits for
+// stalled topics. A restart reads the binlog from the position, and omits those rows. It is always safe to drop a
+// Stalled, because that only causes duplicates.
 type Stalled struct {
 	// Through holds the transactions whose rows are published, except those of the Waiting topics.
 	Through *gtid.Set       `json:"through"`
@@ -20,16 +21,16 @@ type Stalled struct {
 	Rules string `json:"rules"`
 }
 
-// WaitingTopics are topics that are published through the same transactions.
+// WaitingTopics is a group of topics with waiting rows, all of which are published up to the same transactions.
 type WaitingTopics struct {
 	// Topics has an empty name for the rows that have no valid topic.
 	Topics []string `json:"topics"`
-	// Through is nil if it is the checkpoint's position.
+	// Through holds those transactions. It is nil if it equals the checkpoint's position.
 	Through *gtid.Set `json:"through,omitempty"`
 }
 
-// TopicSkip is an operator's decision to give up the rows that were waiting for a topic. It is removed once the
-// checkpoint is past them.
+// TopicSkip is an operator's decision to discard the rows that were waiting for a topic. It is removed once the
+// checkpoint has passed those rows.
 type TopicSkip struct {
 	Topic string `json:"topic"`
 	// Through holds the transactions that had been read, and LatestMicros is their latest commit time.
@@ -37,8 +38,8 @@ type TopicSkip struct {
 	LatestMicros int64     `json:"latest_micros"`
 	// Listed is the part of Through in which a row was waiting only if it is at or after one of First. It may be nil.
 	Listed *gtid.Set `json:"listed,omitempty"`
-	// First has the positions of the first waiting rows by partition, of as many as Partitions says. Rows without a key
-	// follow the last partition, and -1 stands for all.
+	// First has the positions of the first waiting rows, by partition. Partitions is the number of partitions by which
+	// they were assigned. Rows without a key have the index after the last partition, and -1 stands for all partitions.
 	First      map[int32][]string `json:"first,omitempty"`
 	Partitions int32              `json:"partitions,omitempty"`
 	// Snapshot includes the topic's rows in the checkpoint's unfinished snapshot.

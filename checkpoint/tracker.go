@@ -23,75 +23,79 @@ type Transaction struct {
 	Last gtid.GTID
 }
 
-// Tracker finds the longest prefix of transactions whose records are all acknowledged. A position therefore never
-// contains a transaction with an unacknowledged record, or any transaction after it.
+// Tracker keeps the checkpoint from passing a row that Kafka has not acknowledged. Acknowledgements arrive out of
+// order, because partitions are independent. The Tracker therefore keeps the transactions in the order in which they
+// were read, and adds a transaction to its position only when that transaction and all earlier ones are done.
 //
-// Begin opens a transaction, Published announces each record before it is enqueued, Close ends the transaction, and
-// Acked takes acknowledgements in any order. A transaction is done once it is closed and has no outstanding record.
+// Begin opens a transaction, Published announces each record before it is enqueued, and Close ends the transaction.
+// Acked takes the acknowledgements. A transaction is done once it is closed and has no outstanding record. For example,
+// if transactions 1 and 3 are done while a record of 2 is outstanding, the position contains only 1. The
+// acknowledgement of that record then adds 2 and 3 together.
 //
-// All methods are safe for concurrent use, since acknowledgements arrive on the producer's goroutines, and block only
-// for a short lock. Begin, Published, Close and Skip belong to the one goroutine that reads the source, which closes
-// each transaction before it opens the next. A call that breaks this contract, such as a surplus acknowledgement or an
-// unknown sequence number, panics: it could put an unpublished transaction into the checkpoint.
+// All methods are safe for concurrent use, and block only for a short lock. Acknowledgements arrive on the producer's
+// goroutines. Begin, Published, Close and Skip belong to the one goroutine that reads the source, which closes each
+// transaction before it opens the next. A call that breaks this contract, such as a surplus acknowledgement or an
+// unknown sequence number, panics, because continuing could put an unpublished transaction into the checkpoint.
 type Tracker struct {
+	// mu guards all other fields. Observe, Gather and Snapshot do not take mu, so they must be called before any other
+	// method.
 	mu sync.Mutex
 
-	// ring holds the transactions in flight: entry i of them, for
-	// 0 <= i < count, is ring[(head+i) & (len(ring)-1)] and has the sequence
-	// number first+i. len(ring) is a power of two.
+	// ring is a circular queue of the transactions in flight. It has count entries, of which the oldest is ring[head] and
+	// has the sequence number firstSeq. len(ring) is a power of two.
 	ring     []entry
 	head     int
 	count    int
 	firstSeq uint64
 
-	// doneSet is the start position and everything that left the ring.
+	// doneSet is the position: the start position, and every transaction that has left the ring.
 	doneSet gtid.Set
-	// lastDone describes the last transaction that left the ring, if hasLast.
+	// lastDone describes the last transaction that has left the ring, if hasDone is set.
 	lastDone coordinates
 	hasDone  bool
-	// snapshot is that of the snapshot, or nil.
+	// snapshot is the acknowledged progress of the snapshot, or nil.
 	snapshot *Snapshot
-	// generation counts the changes of set that are worth a save.
+	// generation counts the changes of the position that are worth a save.
 	generation uint64
-	// sharedSet is a clone of set, or nil if set has changed since. It is shared with callers and never modified.
+	// sharedSet is the clone of doneSet that callers get, and is never modified. It is nil if doneSet has changed since.
 	sharedSet *gtid.Set
 
 	// records is the sum of outstanding over the ring.
 	records int
-	// extraRanges is the sum of len(more) over the ring.
+	// extraRanges is the sum of len(moreRanges) over the ring.
 	extraRanges int
 
-	// gather merges the transactions that close between two marks. marked is the newest transaction before the last mark.
-	gather    bool
+	// gather is set by Gather.
+	gather bool
+	// markedSeq is the sequence number of the newest entry at the time of the last Mark.
 	markedSeq uint64
 
 	// observe, if not nil, is called for each done transaction with records.
 	observe func(commitMicros int64)
 }
 
-// entry is a transaction in flight. The entry at the head of the ring is never
-// done: it would have left.
+// entry is a transaction in flight, or several that were merged. Between calls, the oldest entry is never done, because
+// it would have left the ring.
 type entry struct {
-	// firstRange is the first range, inline so that a typical transaction allocates nothing. more holds the others.
+	// firstRange and moreRanges are the entry's GTIDs. The first is inline, so a typical transaction allocates nothing.
 	firstRange gtid.Range
 	moreRanges []gtid.Range
-	// outstanding = published - acknowledged >= 0.
+	// outstanding counts the records that were announced and are not acknowledged yet.
 	outstanding int
-	// hasRecords is set once a record is announced. An entry that closes without one is empty. Consecutive empty entries
-	// are merged, unless a mark lies between them.
+	// hasRecords is set once a record is announced. An entry that closes without a record is called empty.
 	hasRecords bool
-	// closed can be false only in the ring's last entry.
+	// closed is set once all records are announced. Only the newest entry can be open.
 	closed bool
 	// ownSave marks a transaction that only wrote the relay's checkpoint.
 	ownSave bool
-	// lost holds GTIDs to remove from the set. Such an entry is never merged.
+	// lost is set in an entry from Forget. Such an entry removes these GTIDs from the position, and is never merged.
 	lost *gtid.Set
-	// fromSelect marks snapshot rows, which have no GTID. one and more are then unused, and at has the time of the SELECT.
-	// progress applies once the rows are done, and is nil before Read.
+	// fromSelect marks an entry from BeginRows. Its rows have no GTID, so its ranges are unused, and coords has only the
+	// time. snapshot is the progress that applies once those rows are done, and is nil before Read.
 	fromSelect bool
 	snapshot   *Snapshot
 	coords     coordinates
-	// commitTimes are the commit times of gathered transactions with records.
+	// commitTimes are the commit times of the merged transactions that have records. It is empty without a merge.
 	commitTimes []int64
 }
 
@@ -120,9 +124,9 @@ const (
 	minRing    = 64
 )
 
-// Advance describes what a call added to the done prefix.
+// Advance describes how far a call has moved the position, and what is still in flight.
 type Advance struct {
-	// Transactions counts those that left the ring, a merged run as one.
+	// Transactions counts the entries that left the ring. Merged transactions count as one.
 	Transactions int
 	// LastSeq is the sequence number of the last of them, if Transactions > 0.
 	LastSeq uint64
@@ -147,8 +151,7 @@ type Position struct {
 	BinlogFile       string
 	BinlogPosition   uint64
 	Last             gtid.GTID
-	// InFlight is the number of transactions in the ring, a run without
-	// records counted as one.
+	// InFlight is the number of transactions in the ring. Consecutive transactions without records count as one.
 	InFlight int
 	// OldestCommitMicros is the commit time of the first transaction in flight, if InFlight > 0.
 	OldestCommitMicros int64
@@ -167,8 +170,9 @@ func NewTracker(start *gtid.Set) *Tracker {
 // the Tracker's lock, so it must be quick and must not call the Tracker. Call Observe before using the Tracker.
 func (t *Tracker) Observe(f func(commitMicros int64)) { t.observe = f }
 
-// Gather makes the transactions between two marks share one entry, so that the ring stays short. It is for a caller
-// that acknowledges with AckedThrough. Sequence numbers are then reused. Call it before using the Tracker.
+// Gather makes all transactions between two calls of Mark share one entry, which keeps the ring short. It is for
+// exactly-once delivery, where AckedThrough acknowledges those transactions together anyway. Sequence numbers are then
+// reused. Call Gather before using the Tracker.
 func (t *Tracker) Gather() { t.gather = true }
 
 // Begin opens a transaction and returns its sequence number, counting from 1. It copies tx.Ranges, which must not be
@@ -183,6 +187,7 @@ func (t *Tracker) beginLocked(tx Transaction, own bool) uint64 {
 	if len(tx.Ranges) == 0 {
 		panic("checkpoint: a transaction without GTID")
 	}
+
 	e := t.pushLocked()
 	*e = entry{firstRange: tx.Ranges[0], ownSave: own,
 		coords: coordinates{tx.CommitMicros, tx.BinlogFile, tx.BinlogPosition, tx.Last}}
@@ -196,7 +201,8 @@ func (t *Tracker) beginLocked(tx Transaction, own bool) uint64 {
 // Snapshot sets the initial progress of the snapshot. Call it before using the Tracker.
 func (t *Tracker) Snapshot(s *Snapshot) { t.snapshot = s }
 
-// BeginRows is Begin for snapshot rows that were selected at micros, in microseconds since 1970. Read closes them.
+// BeginRows is Begin for rows that were read with SELECT, by a snapshot or by polling. micros stands in for their
+// commit time, in microseconds since 1970. Read closes the entry.
 func (t *Tracker) BeginRows(micros int64) uint64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -219,6 +225,7 @@ func (t *Tracker) pushLocked() *entry {
 	if t.count > 0 && !t.entryLocked(t.lastSeqLocked()).closed {
 		panic("checkpoint: a transaction begins while the one before is open")
 	}
+
 	if t.count == len(t.ring) {
 		t.growLocked()
 	}
@@ -235,6 +242,7 @@ func (t *Tracker) Published(seq uint64, n int) {
 	if e.closed || n < 1 {
 		panic(fmt.Sprintf("checkpoint: %d records of transaction %d announced, closed=%t", n, seq, e.closed))
 	}
+
 	e.hasRecords = true
 	e.outstanding += n
 	t.records += n
@@ -258,6 +266,9 @@ func (t *Tracker) closeLocked(seq uint64) {
 	if t.count == 1 {
 		return
 	}
+
+	// Merging keeps the ring short. Otherwise, while one record waits, every transaction on an unwatched table would add
+	// an entry. An entry that a Mark covers must not grow, because it has to leave the ring at that mark's AckedThrough.
 	before := t.entryLocked(seq - 1)
 	mayMerge := seq-1 > t.markedSeq && before.lost == nil && before.fromSelect == e.fromSelect
 	if mayMerge && (t.gather || e.empty() && before.empty()) {
@@ -265,7 +276,7 @@ func (t *Tracker) closeLocked(seq uint64) {
 	}
 }
 
-// mergeLocked appends the entry at the end of the ring to the one before it.
+// mergeLocked moves the newest entry, from, into the entry before it. The sequence number of from becomes free again.
 func (t *Tracker) mergeLocked(to, from *entry) {
 	if to.hasRecords && len(to.commitTimes) == 0 {
 		to.commitTimes = append(to.commitTimes, to.coords.commitMicros)
@@ -275,6 +286,7 @@ func (t *Tracker) mergeLocked(to, from *entry) {
 		to.hasRecords = true
 		to.outstanding += from.outstanding
 	}
+
 	to.snapshot = from.snapshot
 	if !to.fromSelect {
 		t.extraRanges -= len(to.moreRanges) + len(from.moreRanges)
@@ -286,12 +298,13 @@ func (t *Tracker) mergeLocked(to, from *entry) {
 	}
 	to.coords = from.coords
 	to.ownSave = to.ownSave && from.ownSave
+
 	*from = entry{}
 	t.count--
 }
 
-// addRange adds r to the entry's ranges. The binlog of a server with several sources alternates between a few UUIDs, so it
-// tries to extend each of the newest ranges.
+// addRange adds r to the entry's ranges. The binlog of a server with several sources alternates between a few UUIDs, so
+// addRange tries to extend each of the newest ranges before it appends another.
 func (e *entry) addRange(r gtid.Range) {
 	if extend(&e.firstRange, r) {
 		return
@@ -316,8 +329,8 @@ func extend(to *gtid.Range, r gtid.Range) bool {
 // Skip adds a transaction without records. Consecutive ones share one entry.
 func (t *Tracker) Skip(tx Transaction) Advance { return t.skip(tx, false) }
 
-// SkipOwn adds a transaction that only wrote the relay's own checkpoint. It advances the position without a new
-// generation, or each save would cause the next.
+// SkipOwn adds a transaction that only wrote the relay's own checkpoint. It advances the position but not the
+// generation, because otherwise each save would cause another save.
 func (t *Tracker) SkipOwn(tx Transaction) Advance { return t.skip(tx, true) }
 
 func (t *Tracker) skip(tx Transaction, own bool) Advance {
@@ -327,11 +340,14 @@ func (t *Tracker) skip(tx Transaction, own bool) Advance {
 	return t.advanceLocked()
 }
 
-// Forget removes transactions that the source has lost from the position, once everything before is done. Later
-// transactions may reuse their GTIDs. It retains lost.
+// Forget removes transactions that the source has lost from the position, so that later transactions may reuse their
+// GTIDs. It retains lost.
 func (t *Tracker) Forget(lost *gtid.Set) Advance {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
+	// The removal waits in the ring, because entries that are still in flight may add the lost GTIDs to the position. It
+	// is not a transaction, so it repeats the coordinates of the entry before it.
 	at := t.lastDone
 	if t.count > 0 {
 		at = t.entryLocked(t.lastSeqLocked()).coords
@@ -345,6 +361,7 @@ func (t *Tracker) Forget(lost *gtid.Set) Advance {
 func (t *Tracker) Acked(seqs []uint64) Advance {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	for _, seq := range seqs {
 		e := t.entryLocked(seq)
 		if e.outstanding == 0 {
@@ -358,24 +375,28 @@ func (t *Tracker) Acked(seqs []uint64) Advance {
 
 // Mark is a point in the stream of announced records.
 type Mark struct {
-	lastSeq     uint64 // the newest transaction in flight; first-1 if none is
-	outstanding int    // its outstanding records
+	lastSeq     uint64 // the newest entry in flight; firstSeq-1 if there is none
+	outstanding int    // the outstanding records of that entry, which may still be open and get more
 }
 
-// Mark returns the current point, and the position as it will be once everything announced so far is acknowledged. The
-// caller owns its set. InFlight and the fields after it describe the present.
+// Mark returns the current point in the stream, and the position that the Tracker will have once everything announced
+// so far is acknowledged. Exactly-once delivery needs that position in advance, to write it in the same Kafka
+// transaction as the records. The caller owns Position.Set. InFlight and the fields after it describe the present.
 func (t *Tracker) Mark() (Mark, Position) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	p := t.positionLocked()
 	m := Mark{lastSeq: t.lastSeqLocked()}
 	t.markedSeq = m.lastSeq
 	p.Set = p.Set.Clone() // sharedSet must not be modified
+
+	// Do to the copy what advanceLocked will do to the Tracker.
 	for i := range t.count {
 		e := t.nthLocked(i)
 		m.outstanding = e.outstanding
 		if !e.closed {
-			break
+			break // more rows of this transaction may follow, so the position must not contain it
 		}
 		if e.fromSelect {
 			p.Snapshot = e.snapshot
@@ -397,6 +418,7 @@ func (t *Tracker) Mark() (Mark, Position) {
 func (t *Tracker) AckedThrough(m Mark) Advance {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	for i := range t.count {
 		e := t.nthLocked(i)
 		seq := t.firstSeq + uint64(i)
@@ -405,7 +427,7 @@ func (t *Tracker) AckedThrough(m Mark) Advance {
 		}
 		n := e.outstanding
 		if seq == m.lastSeq {
-			n = m.outstanding
+			n = m.outstanding // records that were announced after the mark stay outstanding
 		}
 		e.outstanding -= n
 		t.records -= n
@@ -413,7 +435,8 @@ func (t *Tracker) AckedThrough(m Mark) Advance {
 	return t.advanceLocked()
 }
 
-// advanceLocked removes the done prefix from the ring.
+// advanceLocked moves the oldest entries from the ring into the position, and stops at the first entry that is not
+// done. No other code changes doneSet, which is why the position cannot pass an unacknowledged record.
 func (t *Tracker) advanceLocked() Advance {
 	a := Advance{}
 	for t.count > 0 && t.ring[t.head].done() {
@@ -432,6 +455,7 @@ func (t *Tracker) advanceLocked() Advance {
 		if !e.ownSave {
 			t.generation++
 		}
+
 		a.Transactions++
 		a.LastSeq = t.firstSeq
 		*e = entry{}
@@ -439,6 +463,7 @@ func (t *Tracker) advanceLocked() Advance {
 		t.firstSeq++
 		t.count--
 	}
+
 	a.InFlight, a.Records = t.count, t.records
 	return a
 }
@@ -453,7 +478,7 @@ func (e *entry) report(observe func(int64)) {
 	}
 }
 
-// applyTo applies the entry to set.
+// applyTo adds the entry's GTIDs to set, or removes them if they are lost.
 func (e *entry) applyTo(set *gtid.Set) {
 	if e.lost != nil {
 		set.Subtract(e.lost)
@@ -473,6 +498,7 @@ func includeIn(set *gtid.Set, r gtid.Range) {
 	set.AddRange(r)
 }
 
+// entryLocked returns the entry with the sequence number seq, which must be in flight.
 func (t *Tracker) entryLocked(seq uint64) *entry {
 	i := seq - t.firstSeq
 	if seq < t.firstSeq || i >= uint64(t.count) {
@@ -496,8 +522,7 @@ func (t *Tracker) growLocked() {
 	t.ring, t.head = ring, 0
 }
 
-// InFlight returns the number of transactions in the ring, a run without
-// records counted as one.
+// InFlight returns the number of entries in the ring. Merged transactions count as one.
 func (t *Tracker) InFlight() int {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -515,6 +540,7 @@ func (t *Tracker) positionLocked() Position {
 	if t.sharedSet == nil {
 		t.sharedSet = t.doneSet.Clone()
 	}
+
 	p := Position{
 		Set: t.sharedSet, Generation: t.generation, Snapshot: t.snapshot,
 		Done: t.hasDone, LastCommitMicros: t.lastDone.commitMicros, Last: t.lastDone.id,
@@ -522,7 +548,7 @@ func (t *Tracker) positionLocked() Position {
 		InFlight: t.count, Records: t.records,
 		HeldBytes: t.count*entryBytes + t.extraRanges*rangeBytes,
 	}
-	if t.gather {
+	if t.gather { // count each of the merged transactions that has records
 		for i := range t.count {
 			p.InFlight += max(1, len(t.nthLocked(i).commitTimes)) - 1
 		}
