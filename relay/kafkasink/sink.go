@@ -1,5 +1,7 @@
-// Package kafkasink connects a relay to Kafka. [Sink] delivers at least once and [Transactional] exactly once; return
-// either from relay.Options.OpenSink.
+// Package kafkasink adapts a kafka.Publisher to the relay.Sink interface, so that neither package has to import the
+// other. It translates the publisher's errors and statistics, and adds the steps that an operator should take.
+//
+// [Sink] delivers at least once, and [Transactional] exactly once. Return either from relay.Options.OpenSink.
 package kafkasink
 
 import (
@@ -24,7 +26,7 @@ type Sink struct {
 
 var _ relay.Sink = (*Sink)(nil)
 
-// New validates the options and starts nothing. The hooks replace the options' Acked, Judge, Poisoned and Allowed;
+// New validates the options and starts nothing. The hooks replace the options Acked, Judge, Poisoned, Allowed and Lost.
 // Judge and Allowed may be nil.
 func New(o kafka.Options, hooks relay.SinkHooks) (*Sink, error) {
 	if o.Coordinator != nil {
@@ -34,7 +36,7 @@ func New(o kafka.Options, hooks relay.SinkHooks) (*Sink, error) {
 }
 
 func newSink(o kafka.Options, hooks relay.SinkHooks) (*Sink, error) {
-	s := new(Sink)
+	s := new(Sink) // the hooks below need s, which is complete by the time they are called
 	o.Acked = hooks.Acked
 	o.Allowed = hooks.Allowed
 	o.Poisoned = nil
@@ -49,6 +51,7 @@ func newSink(o kafka.Options, hooks relay.SinkHooks) (*Sink, error) {
 			return kafka.Judgement{Instead: instead, Drop: drop}
 		}
 	}
+
 	p, err := kafka.New(o)
 	if err != nil {
 		return nil, err
@@ -88,11 +91,13 @@ func (s *Sink) Stats() relay.SinkStats {
 		Unreachable: in.NoProducerID, LastAnswer: in.LastAnswer, Warnings: in.Warnings, Throttled: in.Throttled,
 		Problems: in.Problems, UnreachableErr: in.NoProducerIDErr,
 	}
+
 	if in.LastError != nil && !recovered(&in, time.Now()) {
 		out.LastErr, out.LastError = in.LastError, in.LastError.Error()
 		out.Silent = len(in.Connected) == 0 && in.LastErrorAt.After(in.LastAnswer) &&
 			errors.As(in.LastError, new(*conn.Error))
 	}
+
 	for _, stall := range in.Stalled {
 		p := s.stallProblem(stall, in.Brokers)
 		out.Problems, out.Stalled = append(out.Problems, p), append(out.Stalled, quote.Terminal(p.Line()))
@@ -107,8 +112,9 @@ func recovered(s *kafka.Stats, now time.Time) bool {
 	return !hindered && s.LastAnswer.After(s.LastErrorAt) && s.OldestAge < now.Sub(s.LastErrorAt)
 }
 
-// recordError translates an error of Publish or Refuse. A closed publisher's error is never about the record at hand,
-// even if it wraps the rejection of a checkpoint.
+// recordError translates an error of Publish or Refuse. The error of a closed publisher may wrap a PoisonError, for
+// example if Kafka rejected a checkpoint. That error is not about the current record, which must not be treated as
+// poison because of it.
 func (s *Sink) recordError(err error) error {
 	if bad, ok := errors.AsType[*kafka.PoisonError](err); ok && !errors.Is(err, kafka.ErrClosed) {
 		return s.relayPoison(bad)
@@ -116,12 +122,14 @@ func (s *Sink) recordError(err error) error {
 	return sinkError(err)
 }
 
-// relayPoison translates a rejection. For a record that came through Refuse it returns the relay's own Poison.
+// relayPoison translates the publisher's rejection of a record. A record that came through Refuse gets its original
+// Poison back, unless the limit on parked keys is what stopped the record.
 func (s *Sink) relayPoison(e *kafka.PoisonError) *relay.Poison {
 	tooManyParked := errors.Is(e, kafka.ErrParkedKeys)
 	if own, ok := errors.AsType[*relay.Poison](e.Err); ok && !tooManyParked {
 		return own
 	}
+
 	p := &relay.Poison{Reason: e.Reason, Table: e.Table, ID: e.ID, Position: e.Position, Topic: e.Topic, Err: e}
 	if tooManyParked {
 		p.Advise(problem.Run(problem.Publish, "increase limits.parked_keys, or run", "outbox-relay dead-letter redrive"),
@@ -137,7 +145,8 @@ func (s *Sink) relayPoison(e *kafka.PoisonError) *relay.Poison {
 	return p
 }
 
-// commands returns the writer of an administrator's commands. It may read the client's certificate.
+// commands returns the builder of the Kafka commands that are printed for an administrator. It may read the client's
+// certificate.
 func (s *Sink) commands() admin.Commands {
 	o := &s.options
 	return (&conn.Options{TLS: o.TLS, SASL: o.SASL, Relay: o.Relay}).Commands(o.Brokers)

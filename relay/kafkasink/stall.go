@@ -12,27 +12,31 @@ import (
 	"outbox-relay/relay/kafka"
 )
 
-// Isolator lets the relay keep stalled topics out of the way of the others.
+// Isolator returns the interface through which the relay takes back the records of stalled topics, so that those
+// records do not fill the publisher's buffer.
 func (s *Sink) Isolator() stall.Sink { return s.publisher.Isolator() }
 
-// stallProblem says since when a topic is stalled, why, and what to do.
+// stallProblem returns the problem that says since when a topic is stalled, why, and what to do. brokers is the number
+// of brokers in the cluster.
 func (s *Sink) stallProblem(stall kafka.Stall, brokers int) problem.Problem {
 	where := stall.Topic
 	if n := len(stall.Partitions); n > 0 && stall.Reason != kafka.StallNotAuthorized { // an ACL covers the whole topic
 		where += fmt.Sprintf(" (%d of its partitions)", n)
 	}
+
 	p := s.stallCause(stall, brokers).After("topic " + where + " ")
 	if !stall.Since.IsZero() {
 		p = p.After("stalled since " + stall.Since.UTC().Format(time.RFC3339) + ": ")
 	}
 	p.Reason, p.Topic, p.Since = stall.Reason, stall.Topic, stall.Since.UTC()
 	if stall.Reason == kafka.StallPoison {
+		// Once the relay has halted at the poison row, this stall is only an effect of that halt.
 		return p.Following(problem.Halts, problem.Implied)
 	}
 	return p
 }
 
-// stallCause continues a message that has named the topic.
+// stallCause returns the problem for the reason of a stall. Its text completes a sentence that begins with "topic X".
 func (s *Sink) stallCause(stall kafka.Stall, brokers int) problem.Problem {
 	o := &s.options
 	commands := s.commands()
@@ -49,6 +53,7 @@ func (s *Sink) stallCause(stall kafka.Stall, brokers int) problem.Problem {
 		p.Steps = slices.Concat(p.Steps, steps)
 		return p
 	}
+
 	switch stall.Reason {
 	case kafka.StallMissing:
 		create.Text = "if the topic's name is correct, create it with" // nobody would read a misspelled topic

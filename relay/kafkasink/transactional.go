@@ -19,8 +19,8 @@ import (
 type Transactional struct {
 	*Sink
 
-	name  string
-	topic string
+	name  string // the relay's name, from which the key of the checkpoint's record is made
+	topic string // the checkpoint topic
 }
 
 var _ relay.Transactional = (*Transactional)(nil)
@@ -47,6 +47,8 @@ func (t *Transactional) Cut(c *checkpoint.Checkpoint) error {
 	if err != nil {
 		return err
 	}
+
+	// This is the record that the store itself would write, so the store's Load finds it.
 	return t.publisher.Cut(&router.Record{
 		Topic: t.topic, Partition: 0, Key: kafkastore.Key(t.name), Value: value, TimestampMillis: time.Now().UnixMilli(),
 	})
@@ -55,10 +57,12 @@ func (t *Transactional) Cut(c *checkpoint.Checkpoint) error {
 // Commit implements [relay.Transactional].
 func (t *Transactional) Commit(ctx context.Context) error { return sinkError(t.publisher.Commit(ctx)) }
 
-// sinkError translates the errors after which the session starts over. Others are unchanged.
+// sinkError translates the errors after which the session starts again from its checkpoint. Others are unchanged.
 func sinkError(err error) error {
 	switch {
-	case errors.Is(err, txn.ErrForgotten): // the lease holder takes the id again and then learns of any takeover
+	case errors.Is(err, txn.ErrForgotten):
+		// ErrForgotten is a kind of ErrFenced, so this case must come first. An expired id is no sign of a takeover. The
+		// next session takes the id again, and then learns of any takeover from the stored checkpoint.
 		return fmt.Errorf("%w: %w", relay.ErrSinkAborted, err)
 	case errors.Is(err, txn.ErrFenced):
 		return fmt.Errorf("%w: %w", relay.ErrSinkFenced, err)
