@@ -16,7 +16,7 @@ import (
 const (
 	// maxTopics bounds the topics that are held. The records of further ones stay in the sink.
 	maxTopics = 1000
-	// turnRecords is how many records a lane releases before the next one has its turn.
+	// turnRecords is how many records a queue releases before the next one has its turn.
 	turnRecords = 128
 
 	minSchemaRetry = 100 * time.Millisecond
@@ -54,23 +54,23 @@ type Options struct {
 
 // Holder is the gate in front of a sink. The caller serializes its methods with each other and with the sink's Publish.
 type Holder struct {
-	o      Options
-	spool  *spool.Spool
-	topics map[string]*topic
-	ready  []*lane // may have records to release; the first has its turn
-	turn   int     // records that it has released
-	stalls []stall.Topic
-	buf    []byte
+	opts         Options
+	spool        *spool.Spool
+	topics       map[string]*topic
+	ready        []*queue // may have records to release; the first has its turn
+	turnReleased int      // records that it has released
+	stalls       []stall.Topic
+	buf          []byte
 }
 
 // topic is a topic that is stalled or has held records.
 type topic struct {
 	name string
-	// count is the number of partitions when it stalled. It decides a key's lane even after the topic has changed.
-	count int32
-	// lanes has one for each partition, and a last one for records without a key. Up to one partition, there is one lane.
-	lanes []lane
-	rule  int32 // of the last record that was held
+	// partitionCount is the number of partitions when it stalled. It decides a key's queue even after the topic has changed.
+	partitionCount int32
+	// queues has one for each partition, and a last one for records without a key. Up to one partition, there is one queue.
+	queues []queue
+	rule   int32 // of the last record that was held
 
 	schemaErr      error // why its schema is unavailable, or nil
 	schemaSince    time.Time
@@ -79,23 +79,23 @@ type topic struct {
 	schemaFailures int
 }
 
-// lane is a queue of records. While it is closed, every new record of its keys joins it.
-type lane struct {
+// queue is a queue of records. While it is closed, every new record of its keys joins it.
+type queue struct {
 	topic    *topic
-	queue    spool.Queue
+	records  spool.Queue
 	stalled  bool
 	ready    bool // it is in Holder.ready
 	unframed int  // records that need their schema
 	recalls  int  // counts the changes of its first record other than by a release
 }
 
-func (l *lane) closed() bool { return l.stalled || l.queue.Len() > 0 }
+func (q *queue) holding() bool { return q.stalled || q.records.Len() > 0 }
 
-func (l *lane) releasable() bool { return !l.stalled && l.queue.Len() > 0 }
+func (q *queue) releasable() bool { return !q.stalled && q.records.Len() > 0 }
 
 // New returns a Holder that holds nothing.
 func New(o Options) *Holder {
-	h := &Holder{o: o, spool: spool.New(o.Dir, o.Disk, o.Memory), topics: map[string]*topic{}}
+	h := &Holder{opts: o, spool: spool.New(o.Dir, o.Disk, o.Memory), topics: map[string]*topic{}}
 	if o.Budget != nil {
 		h.spool.Share(o.Budget)
 	}
@@ -108,40 +108,40 @@ func (h *Holder) Close() { h.spool.Close() }
 // Unpublished passes visit the records that are held for a topic, and all that are in the sink. It removes the former,
 // so only Close may follow. An error means that the spool cannot be read.
 func (h *Holder) Unpublished(name string, visit func(*router.Record)) error {
-	h.o.Sink.Unacknowledged(visit)
+	h.opts.Sink.Unacknowledged(visit)
 	t := h.topics[name]
-	for i := 0; t != nil && i < len(t.lanes); i++ {
-		for q := &t.lanes[i].queue; q.Len() > 0; {
-			b, err := h.spool.First(q)
+	for i := 0; t != nil && i < len(t.queues); i++ {
+		for records := &t.queues[i].records; records.Len() > 0; {
+			b, err := h.spool.First(records)
 			if err != nil {
 				return err
 			}
 			visit(decode(name, b).Record)
-			h.spool.Pop(q, len(b))
+			h.spool.Pop(records, len(b))
 		}
 	}
 	return nil
 }
 
-// Trim removes all but the first record of each lane, for a caller that reads them again before any later one. It
+// Trim removes all but the first record of each queue, for a caller that reads them again before any later one. It
 // returns their sequence numbers. After an error nothing may be released.
 func (h *Holder) Trim() (seqs []uint64, _ error) {
 	for name, t := range h.topics {
-		for i := range t.lanes {
-			l, first := &t.lanes[i], spool.Queue{}
-			for l.queue.Len() > 0 && l.queue.Len()+first.Len() > 1 {
-				b, err := h.spool.First(&l.queue)
+		for i := range t.queues {
+			q, first := &t.queues[i], spool.Queue{}
+			for q.records.Len() > 0 && q.records.Len()+first.Len() > 1 {
+				b, err := h.spool.First(&q.records)
 				if err != nil {
 					return nil, err
 				}
-				h.spool.Pop(&l.queue, len(b))
+				h.spool.Pop(&q.records, len(b))
 				if r := decode(name, b); first.Len() == 0 {
 					_ = h.spool.Append(&first, b, true) // cannot fail with force
 				} else if seqs = append(seqs, r.Seq); r.Unframed() {
-					l.unframed--
+					q.unframed--
 				}
 			}
-			l.queue.Prepend(&first)
+			q.records.Prepend(&first)
 		}
 	}
 	return seqs, nil
@@ -156,52 +156,52 @@ func (h *Holder) Holds(rec *router.Record) bool {
 		return false
 	}
 	t := h.topics[rec.Topic]
-	return t != nil && t.lanes[Lane(h.o.Sink, rec, t.count)].closed()
+	return t != nil && t.queues[Lane(h.opts.Sink, rec, t.partitionCount)].holding()
 }
 
-// Lane returns the lane of a record, for a topic with count partitions. Those without a key have one of their own.
-func Lane(sink stall.Sink, rec *router.Record, count int32) int32 {
-	if count <= 1 {
+// Lane returns the queue of a record, for a topic with partitionCount partitions. Those without a key have one of their own.
+func Lane(sink stall.Sink, rec *router.Record, partitionCount int32) int32 {
+	if partitionCount <= 1 {
 		return 0
 	}
-	if partition := sink.PartitionOf(rec, count); partition >= 0 {
-		return partition % count
+	if partition := sink.PartitionOf(rec, partitionCount); partition >= 0 {
+		return partition % partitionCount
 	}
-	return count
+	return partitionCount
 }
 
-// topic returns the state of a topic, or nil if there are too many.
-func (h *Holder) topic(name string, count int32) *topic {
+// topicFor returns the state of a topic, or nil if there are too many.
+func (h *Holder) topicFor(name string, partitionCount int32) *topic {
 	t := h.topics[name]
 	if t == nil && len(h.topics) < maxTopics {
-		t = &topic{name: name, count: count, lanes: make([]lane, 1)}
-		if count > 1 {
-			t.lanes = make([]lane, count+1)
+		t = &topic{name: name, partitionCount: partitionCount, queues: make([]queue, 1)}
+		if partitionCount > 1 {
+			t.queues = make([]queue, partitionCount+1)
 		}
-		for i := range t.lanes {
-			t.lanes[i].topic = t
+		for i := range t.queues {
+			t.queues[i].topic = t
 		}
 		h.topics[name] = t
 	}
 	return t
 }
 
-// Hold adds a copy of a record to its lane. An error says why there is no room; nothing has changed then.
+// Hold adds a copy of a record to its queue. An error says why there is no room; nothing has changed then.
 func (h *Holder) Hold(r Record, now time.Time) error {
-	t := h.topic(r.Topic, 0)
+	t := h.topicFor(r.Topic, 0)
 	if t == nil {
 		return ErrTopics
 	}
 	t.rule = r.Rule
-	l := &t.lanes[Lane(h.o.Sink, r.Record, t.count)]
-	return h.store(l, &l.queue, r, now, false)
+	q := &t.queues[Lane(h.opts.Sink, r.Record, t.partitionCount)]
+	return h.store(q, &q.records, r, now, false)
 }
 
-// store moves a record to the Ledger and appends it to q, which is or becomes part of l.
-func (h *Holder) store(l *lane, q *spool.Queue, r Record, now time.Time, force bool) error {
-	from, ledger := r.Seq, h.o.Ledger
+// store moves a record to the Ledger and appends it to dst, which is or becomes part of q.
+func (h *Holder) store(q *queue, dst *spool.Queue, r Record, now time.Time, force bool) error {
+	from, ledger := r.Seq, h.opts.Ledger
 	if isHeld(from) {
-		r.Seq = ledger.weigh(from, 0)
+		r.Seq = ledger.setReleasedSize(from, 0)
 	} else if seq, ok := ledger.add(r.Topic, from, now); ok {
 		r.Seq = seq
 	} else if !force { // with force, it stays in the tracker
@@ -211,163 +211,163 @@ func (h *Holder) store(l *lane, q *spool.Queue, r Record, now time.Time, force b
 	if cap(b) <= 1<<20 {
 		h.buf = b
 	}
-	if err := h.spool.Append(q, b, force); err != nil {
+	if err := h.spool.Append(dst, b, force); err != nil {
 		ledger.Acked([]uint64{r.Seq})
 		return err
 	}
 	if r.Unframed() {
-		l.unframed++
+		q.unframed++
 	}
 	if !isHeld(from) && isHeld(r.Seq) {
-		h.o.Moved(from, r.Seq)
+		h.opts.Moved(from, r.Seq)
 	}
 	return nil
 }
 
-// Tend closes the lanes of stalled partitions, recalls their records from the sink, and opens the other lanes.
+// Tend closes the queues of stalled partitions, recalls their records from the sink, and opens the other queues.
 func (h *Holder) Tend(now time.Time) {
 	for _, t := range h.topics {
-		for i := range t.lanes {
-			t.lanes[i].stalled = false
+		for i := range t.queues {
+			t.queues[i].stalled = false
 		}
 	}
-	for _, s := range h.o.Sink.Stalls() {
+	for _, s := range h.opts.Sink.Stalls() {
 		if s.Isolated || h.topics[s.Name] != nil {
 			h.recall(s, now)
 		}
 	}
-	h.stalls = h.o.Sink.Stalls() // with what is left there
-	// The lanes keep their order, or a slow catch-up would never reach the last ones.
-	h.ready = slices.DeleteFunc(h.ready, func(l *lane) bool {
-		l.ready = l.releasable()
-		return !l.ready
+	h.stalls = h.opts.Sink.Stalls() // with what is left there
+	// The queues keep their order, or a slow catch-up would never reach the last ones.
+	h.ready = slices.DeleteFunc(h.ready, func(q *queue) bool {
+		q.ready = q.releasable()
+		return !q.ready
 	})
 	for name, t := range h.topics {
-		closed := false
-		for i := range t.lanes {
-			l := &t.lanes[i]
-			closed = closed || l.closed()
-			if l.releasable() && !l.ready {
-				l.ready, h.ready = true, append(h.ready, l)
+		holding := false
+		for i := range t.queues {
+			q := &t.queues[i]
+			holding = holding || q.holding()
+			if q.releasable() && !q.ready {
+				q.ready, h.ready = true, append(h.ready, q)
 			}
 		}
-		if !closed {
+		if !holding {
 			delete(h.topics, name)
 		}
 	}
 }
 
 func (h *Holder) recall(s stall.Topic, now time.Time) {
-	if slices.Contains(h.o.DeadLetterTopics, s.Name) {
-		h.o.Sink.Recall(s.Name, false, func(letter *router.Record, seq uint64) uint64 {
-			return h.keep(h.o.Origin(letter), seq, now)
+	if slices.Contains(h.opts.DeadLetterTopics, s.Name) {
+		h.opts.Sink.Recall(s.Name, false, func(letter *router.Record, seq uint64) uint64 {
+			return h.moveToLedger(h.opts.Origin(letter), seq, now)
 		})
 		return
 	}
-	t := h.topic(s.Name, s.Count)
+	t := h.topicFor(s.Name, s.Count)
 	if t == nil {
 		return
 	}
-	for i := range t.lanes {
-		t.lanes[i].stalled = s.Partitions == nil || s.Count != t.count || slices.Contains(s.Partitions, int32(i))
+	for i := range t.queues {
+		t.queues[i].stalled = s.Partitions == nil || s.Count != t.partitionCount || slices.Contains(s.Partitions, int32(i))
 	}
-	keep := func(_ *router.Record, seq uint64) uint64 { return h.keep(s.Name, seq, now) }
-	fronts := map[*lane]*spool.Queue{}
-	for _, x := range h.o.Sink.Recall(s.Name, !h.spool.Exhausted(), keep) {
-		r, l := Record{Record: x.Record, Seq: x.Seq}, &t.lanes[Lane(h.o.Sink, x.Record, t.count)]
-		if x.Refusal != nil {
-			r.Refusal = h.o.Describe(x.Refusal)
+	keep := func(_ *router.Record, seq uint64) uint64 { return h.moveToLedger(s.Name, seq, now) }
+	fronts := map[*queue]*spool.Queue{}
+	for _, old := range h.opts.Sink.Recall(s.Name, !h.spool.Exhausted(), keep) {
+		r, q := Record{Record: old.Record, Seq: old.Seq}, &t.queues[Lane(h.opts.Sink, old.Record, t.partitionCount)]
+		if old.Refusal != nil {
+			r.Refusal = h.opts.Describe(old.Refusal)
 		}
-		if fronts[l] == nil {
-			fronts[l] = &spool.Queue{}
+		if fronts[q] == nil {
+			fronts[q] = &spool.Queue{}
 		}
-		_ = h.store(l, fronts[l], r, now, true) // cannot fail with force
+		_ = h.store(q, fronts[q], r, now, true) // cannot fail with force
 	}
-	for l, front := range fronts { // what the sink had is older than what the lane has
-		l.queue.Prepend(front)
-		l.recalls++
+	for q, front := range fronts { // what the sink had is older than what the queue has
+		q.records.Prepend(front)
+		q.recalls++
 	}
 }
 
-// keep moves a record that stays in the sink to the Ledger.
-func (h *Holder) keep(topic string, seq uint64, now time.Time) uint64 {
+// moveToLedger moves a record that stays in the sink to the Ledger.
+func (h *Holder) moveToLedger(topic string, seq uint64, now time.Time) uint64 {
 	if isHeld(seq) {
-		return h.o.Ledger.weigh(seq, 0)
+		return h.opts.Ledger.setReleasedSize(seq, 0)
 	}
-	held, ok := h.o.Ledger.add(topic, seq, now)
+	held, ok := h.opts.Ledger.add(topic, seq, now)
 	if !ok {
 		return seq
 	}
-	h.o.Moved(seq, held)
+	h.opts.Moved(seq, held)
 	return held
 }
 
-// Next is the first record of a lane.
+// Next is the first record of a queue.
 type Next struct {
 	Record
 
-	lane     *lane
+	queue    *queue
 	size     int
 	recalls  int
 	unframed bool
 }
 
-// Next returns a record that can be released, or nil. It looks either at the lanes that have unframed records or at the
+// Next returns a record that can be released, or nil. It looks either at the queues that have unframed records or at the
 // others, so that waiting for a registry does not delay those. The caller owns the record, and may frame it without
 // serializing. An error means that the spool cannot be read.
 func (h *Holder) Next(framing bool, now time.Time) (*Next, error) {
-	if len(h.ready) == 0 || h.o.Ledger.Released() >= h.o.Window {
+	if len(h.ready) == 0 || h.opts.Ledger.Released() >= h.opts.Window {
 		return nil, nil
 	}
-	if h.turn >= turnRecords {
-		h.ready, h.turn = append(h.ready[1:], h.ready[0]), 0
+	if h.turnReleased >= turnRecords {
+		h.ready, h.turnReleased = append(h.ready[1:], h.ready[0]), 0
 	}
-	for len(h.ready) > 0 && h.ready[0].queue.Len() == 0 {
+	for len(h.ready) > 0 && h.ready[0].records.Len() == 0 {
 		h.ready[0].ready, h.ready = false, h.ready[1:]
 	}
-	for _, l := range h.ready {
-		if l.queue.Len() == 0 || framing != (l.unframed > 0) || framing && now.Before(l.topic.schemaRetry) {
+	for _, q := range h.ready {
+		if q.records.Len() == 0 || framing != (q.unframed > 0) || framing && now.Before(q.topic.schemaRetry) {
 			continue
 		}
-		b, err := h.spool.First(&l.queue)
+		b, err := h.spool.First(&q.records)
 		if err != nil {
 			return nil, err
 		}
-		r := decode(l.topic.name, b)
-		return &Next{Record: r, lane: l, size: len(b), recalls: l.recalls, unframed: r.Unframed()}, nil
+		r := decode(q.topic.name, b)
+		return &Next{Record: r, queue: q, size: len(b), recalls: q.recalls, unframed: r.Unframed()}, nil
 	}
 	return nil, nil
 }
 
-// Release passes n to send, and removes it from its lane if that succeeds. It does nothing if n is no longer first.
+// Release passes n to send, and removes it from its queue if that succeeds. It does nothing if n is no longer first.
 func (h *Holder) Release(n *Next, send func(Record) error) error {
-	l, r := n.lane, n.Record
+	q, r := n.queue, n.Record
 	if n.unframed {
-		l.topic.schemaErr, l.topic.schemaFailures = nil, 0
+		q.topic.schemaErr, q.topic.schemaFailures = nil, 0
 	}
-	if l.recalls != n.recalls || l.stalled {
+	if q.recalls != n.recalls || q.stalled {
 		return nil
 	}
 	if isHeld(r.Seq) {
-		r.Seq = h.o.Ledger.weigh(r.Seq, n.size)
+		r.Seq = h.opts.Ledger.setReleasedSize(r.Seq, n.size)
 	}
 	if err := send(r); err != nil {
 		if isHeld(r.Seq) {
-			h.o.Ledger.weigh(r.Seq, 0)
+			h.opts.Ledger.setReleasedSize(r.Seq, 0)
 		}
 		return err
 	}
-	h.spool.Pop(&l.queue, n.size)
-	h.turn++
+	h.spool.Pop(&q.records, n.size)
+	h.turnReleased++
 	if n.unframed {
-		l.unframed--
+		q.unframed--
 	}
 	return nil
 }
 
 // AwaitSchema reports that the schema of a record's topic is unavailable, and whether that is news.
 func (h *Holder) AwaitSchema(rec *router.Record, cause error, now time.Time) (first bool) {
-	t := h.topic(rec.Topic, 0)
+	t := h.topicFor(rec.Topic, 0)
 	if t == nil {
 		return false
 	}

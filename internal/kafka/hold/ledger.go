@@ -24,9 +24,9 @@ const (
 )
 
 const (
-	// pinInterval is how long records join one pin, and so about how much of a stalled topic a restart repeats.
-	pinInterval = 250 * time.Millisecond
-	maxPins     = 128
+	// pointInterval is how long records join one pin, and so about how much of a stalled topic a restart repeats.
+	pointInterval = 250 * time.Millisecond
+	maxPoints     = 128
 )
 
 func isHeld(seq uint64) bool { return seq&heldBit != 0 }
@@ -39,14 +39,14 @@ func ID(seq uint64) uint64 {
 	return seq
 }
 
-// pin is a position of the tracker that some held records come after.
-type pin struct {
-	position checkpoint.Position
-	server   string // that its binlog coordinates belong to; empty until the next save
-	made     time.Time
-	serial   uint64           // of its first record; the records up to the next pin's are its own
-	firstSeq uint64           // the lowest that they had in the tracker
-	records  map[uint16]int64 // unacknowledged, by topic
+// resumePoint is a position of the tracker that some held records come after.
+type resumePoint struct {
+	position    checkpoint.Position
+	server      string // that its binlog coordinates belong to; empty until the next save
+	createdAt   time.Time
+	firstSerial uint64           // of its first record; the records up to the next pin's are its own
+	firstSeq    uint64           // the lowest that they had in the tracker
+	records     map[uint16]int64 // unacknowledged, by topic
 }
 
 // Ledger takes over from the tracker the accounting of held records. The tracker then counts them as acknowledged and
@@ -56,13 +56,13 @@ type Ledger struct {
 	rules   string
 	latest  atomic.Int64 // commit time
 
-	mu      sync.Mutex
-	pins    []*pin // oldest first; each has records
-	serial  uint64
-	topics  []ledgerTopic
-	indexes map[string]uint16
-	weight  int64  // of the released records, in weightUnit
-	changes uint64 // counts what is worth a save although the tracker has not moved
+	mu         sync.Mutex
+	points     []*resumePoint // oldest first; each has records
+	nextSerial uint64
+	topics     []ledgerTopic
+	indexes    map[string]uint16
+	weight     int64  // of the released records, in weightUnit
+	changes    uint64 // counts what is worth a save although the tracker has not moved
 
 	snapshotEnd uint64 // see SnapshotEnds; 0 before that call
 
@@ -115,38 +115,39 @@ func (l *Ledger) add(topic string, seq uint64, now time.Time) (uint64, bool) {
 		index = uint16(free)
 		l.topics[index].name, l.indexes[topic] = topic, index
 	}
-	if n := len(l.pins); n == 0 || now.Sub(l.pins[n-1].made) >= pinInterval {
-		l.thin()
-		l.pins = append(l.pins, &pin{
-			position: l.tracker.Position(), made: now, serial: l.serial, firstSeq: seq, records: map[uint16]int64{},
+	if n := len(l.points); n == 0 || now.Sub(l.points[n-1].createdAt) >= pointInterval {
+		l.mergePointsLocked()
+		l.points = append(l.points, &resumePoint{
+			position: l.tracker.Position(), createdAt: now, firstSerial: l.nextSerial, firstSeq: seq,
+			records: map[uint16]int64{},
 		})
 	}
-	newest := l.pins[len(l.pins)-1]
+	newest := l.points[len(l.points)-1]
 	newest.records[index]++
 	newest.firstSeq = min(newest.firstSeq, seq)
 	l.topics[index].records++
-	l.serial++
-	return heldBit | uint64(index)<<topicShift | (l.serial - 1), true
+	l.nextSerial++
+	return heldBit | uint64(index)<<topicShift | (l.nextSerial - 1), true
 }
 
-// thin makes room for a pin by merging the two that then span the shortest time.
-func (l *Ledger) thin() {
-	if len(l.pins) < maxPins {
+// mergePointsLocked makes room for a pin by merging the two that then span the shortest time.
+func (l *Ledger) mergePointsLocked() {
+	if len(l.points) < maxPoints {
 		return
 	}
-	span := func(i int) time.Duration { return l.pins[i+2].made.Sub(l.pins[i].made) }
+	span := func(i int) time.Duration { return l.points[i+2].createdAt.Sub(l.points[i].createdAt) }
 	best := 0
-	for i := range len(l.pins) - 2 {
+	for i := range len(l.points) - 2 {
 		if span(i) < span(best) {
 			best = i
 		}
 	}
-	to, from := l.pins[best], l.pins[best+1]
+	to, from := l.points[best], l.points[best+1]
 	for index, n := range from.records {
 		to.records[index] += n
 	}
 	to.firstSeq = min(to.firstSeq, from.firstSeq)
-	l.pins = slices.Delete(l.pins, best+1, best+2)
+	l.points = slices.Delete(l.points, best+1, best+2)
 }
 
 // Acked counts the held records among seqs as acknowledged, and returns the others, in the memory of seqs.
@@ -158,19 +159,19 @@ func (l *Ledger) Acked(seqs []uint64) []uint64 {
 	defer l.mu.Unlock()
 	return slices.DeleteFunc(seqs, func(seq uint64) bool {
 		if isHeld(seq) {
-			l.acked(seq)
+			l.ackLocked(seq)
 		}
 		return isHeld(seq)
 	})
 }
 
-func (l *Ledger) acked(seq uint64) {
+func (l *Ledger) ackLocked(seq uint64) {
 	index := uint16(seq >> topicShift & topicMask)
-	i := sort.Search(len(l.pins), func(i int) bool { return l.pins[i].serial > seq&serialMask }) - 1
-	if i < 0 || l.pins[i].records[index] == 0 { // as in the tracker: a checkpoint could skip rows
+	i := sort.Search(len(l.points), func(i int) bool { return l.points[i].firstSerial > seq&serialMask }) - 1
+	if i < 0 || l.points[i].records[index] == 0 { // as in the tracker: a checkpoint could skip rows
 		panic("hold: an acknowledgement too many")
 	}
-	p, t := l.pins[i], &l.topics[index]
+	p, t := l.points[i], &l.topics[index]
 	l.weight -= int64(seq >> weightShift & weightMask)
 	t.records--
 	if t.records == 0 {
@@ -182,12 +183,12 @@ func (l *Ledger) acked(seq uint64) {
 		l.changes++
 	}
 	if len(p.records) == 0 {
-		l.pins = slices.Delete(l.pins, i, i+1)
+		l.points = slices.Delete(l.points, i, i+1)
 	}
 }
 
-// weigh returns seq for a record of which size bytes count as released; 0 if it waits.
-func (l *Ledger) weigh(seq uint64, size int) uint64 {
+// setReleasedSize returns seq for a record of which size bytes count as released; 0 if it waits.
+func (l *Ledger) setReleasedSize(seq uint64, size int) uint64 {
 	weight := min(uint64(size+weightUnit-1)/weightUnit, weightMask)
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -206,10 +207,10 @@ func (l *Ledger) Released() int64 {
 func (l *Ledger) Oldest() (time.Time, bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if len(l.pins) == 0 {
+	if len(l.points) == 0 {
 		return time.Time{}, false
 	}
-	return time.UnixMicro(l.pins[0].position.OldestCommitMicros), true
+	return time.UnixMicro(l.points[0].position.OldestCommitMicros), true
 }
 
 // Has reports whether records of a topic are held.
@@ -225,16 +226,16 @@ func (l *Ledger) oldestByTopic() map[string]time.Time {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	out := map[string]time.Time{}
-	for topic, p := range l.firstPins() {
+	for topic, p := range l.oldestPointsLocked() {
 		out[topic] = time.UnixMicro(p.position.OldestCommitMicros)
 	}
 	return out
 }
 
-// firstPins returns the oldest pin of each topic.
-func (l *Ledger) firstPins() map[string]*pin {
-	out := make(map[string]*pin, len(l.indexes))
-	for _, p := range l.pins {
+// oldestPointsLocked returns the oldest pin of each topic.
+func (l *Ledger) oldestPointsLocked() map[string]*resumePoint {
+	out := make(map[string]*resumePoint, len(l.indexes))
+	for _, p := range l.points {
 		if len(out) == len(l.indexes) {
 			break
 		}
@@ -251,7 +252,7 @@ func (l *Ledger) firstPins() map[string]*pin {
 func (l *Ledger) Passed(seq uint64) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return !slices.ContainsFunc(l.pins, func(p *pin) bool { return p.firstSeq <= seq })
+	return !slices.ContainsFunc(l.points, func(p *resumePoint) bool { return p.firstSeq <= seq })
 }
 
 // Forget reports transactions that the source has lost, before the tracker learns of them. Their GTIDs may come again,
@@ -261,7 +262,7 @@ func (l *Ledger) Forget(lost *gtid.Set) {
 	defer l.mu.Unlock()
 	l.diverged, l.loaded = true, nil
 	l.changes++
-	for _, p := range l.pins {
+	for _, p := range l.points {
 		p.position.Set = gtid.Minus(p.position.Set, lost)
 		if lost.Contains(p.position.Last) {
 			p.position.Last = gtid.GTID{}
@@ -291,9 +292,9 @@ func (l *Ledger) SnapshotEnds(seq uint64) {
 // A row from the binlog can be held while the last rows of the snapshot are still in flight. Its pin would then keep
 // the checkpoint inside the snapshot for as long as the stall lasts, and every restart would repeat those rows.
 func (l *Ledger) passSnapshotLocked(ahead checkpoint.Position) {
-	holdsSnapshotRows := func(p *pin) bool { return p.firstSeq <= l.snapshotEnd }
-	isAcknowledged := l.snapshotEnd > 0 && !ahead.Snapshot.Reading() && !slices.ContainsFunc(l.pins, holdsSnapshotRows)
-	if oldest := &l.pins[0].position; isAcknowledged && oldest.Snapshot.Reading() {
+	holdsSnapshotRows := func(p *resumePoint) bool { return p.firstSeq <= l.snapshotEnd }
+	isAcknowledged := l.snapshotEnd > 0 && !ahead.Snapshot.Reading() && !slices.ContainsFunc(l.points, holdsSnapshotRows)
+	if oldest := &l.points[0].position; isAcknowledged && oldest.Snapshot.Reading() {
 		oldest.Snapshot = ahead.Snapshot
 		l.changes++
 	}
@@ -303,8 +304,8 @@ func (l *Ledger) passSnapshotLocked(ahead checkpoint.Position) {
 func (l *Ledger) Position() checkpoint.Position {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if len(l.pins) > 0 {
-		return l.pins[0].position
+	if len(l.points) > 0 {
+		return l.points[0].position
 	}
 	return l.tracker.Position()
 }
@@ -323,17 +324,17 @@ func (l *Ledger) Progress(server string) Progress {
 	defer l.mu.Unlock()
 	ahead := l.tracker.Position()
 	out := Progress{Position: ahead, Server: server}
-	for _, p := range l.pins {
+	for _, p := range l.points {
 		if p.server == "" {
 			p.server = server
 		}
 	}
-	if len(l.pins) > 0 {
+	if len(l.points) > 0 {
 		l.passSnapshotLocked(ahead)
-		out.Position, out.Server = l.pins[0].position, l.pins[0].server
+		out.Position, out.Server = l.points[0].position, l.points[0].server
 	}
 	out.Position.Generation = ahead.Generation + l.changes
-	l.diverged = l.diverged && (len(l.pins) > 0 || ahead.InFlight > 0)
+	l.diverged = l.diverged && (len(l.points) > 0 || ahead.InFlight > 0)
 	if l.loaded != nil && out.Position.Set.ContainsSet(l.loaded.Through) {
 		l.loaded = nil
 	}
@@ -343,9 +344,9 @@ func (l *Ledger) Progress(server string) Progress {
 
 	// A second SELECT may return other rows, so nothing of a snapshot, or after it, can be left out.
 	repeatable := !l.diverged && l.rerouted == nil && !out.Position.Snapshot.Reading()
-	stalls := len(l.pins) > 0 || l.loaded != nil
+	stalls := len(l.points) > 0 || l.loaded != nil
 	if stalls && repeatable {
-		out.Stalled = l.stalled(out.Position.Set, ahead)
+		out.Stalled = l.stalledLocked(out.Position.Set, ahead)
 	}
 	return out
 }

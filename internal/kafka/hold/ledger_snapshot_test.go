@@ -35,7 +35,7 @@ func TestAStallKeepsTheCheckpointInASnapshotOnlyForTheSnapshotsOwnRows(t *testin
 
 		before := l.Progress("").Position.Generation
 		if holdsSnapshotRow {
-			held, _ := l.add("late", selected, now.Add(pinInterval))
+			held, _ := l.add("late", selected, now.Add(pointInterval))
 			tracker.Acked([]uint64{selected})
 			expect("the snapshot's row is held", true)
 			l.Acked([]uint64{held})

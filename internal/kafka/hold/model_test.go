@@ -80,7 +80,7 @@ func TestTheReportNamesTheFirstRowWithoutASchema(t *testing.T) {
 	}
 }
 
-func TestTrimKeepsTheFirstRecordOfEachLane(t *testing.T) {
+func TestTrimKeepsTheFirstRecordOfEachQueue(t *testing.T) {
 	m := newModel(t, 2, t.TempDir(), &counts{})
 	seq := m.tracker.Begin(checkpoint.Transaction{Ranges: []gtid.Range{{UUID: uuid, First: 1, Last: 1}}})
 	m.tracker.Published(seq, 4)
@@ -383,7 +383,7 @@ func (m *model) deliver() {
 // save stores a checkpoint, which must claim no row that is not in the log.
 func (m *model) save() Progress {
 	x := m.ledger.Progress("server")
-	if len(m.ledger.pins) == maxPins {
+	if len(m.ledger.points) == maxPoints {
 		m.thinned++
 	}
 	claimed := &Replay{loaded: &checkpoint.Stalled{Through: x.Position.Set}}
@@ -395,8 +395,8 @@ func (m *model) save() Progress {
 			m.failf("the checkpoint passes transaction %d of %s: %s, %+v", row.tx, row.topic, x.Position.Set, x.Stalled)
 		}
 	}
-	if len(m.ledger.pins) > maxPins || x.Stalled != nil && len(x.Stalled.Waiting) > maxGroups {
-		m.failf("%d pins, %+v", len(m.ledger.pins), x.Stalled)
+	if len(m.ledger.points) > maxPoints || x.Stalled != nil && len(x.Stalled.Waiting) > maxGroups {
+		m.failf("%d pins, %+v", len(m.ledger.points), x.Stalled)
 	}
 	var err error
 	m.stored, err = checkpoint.Marshal(&checkpoint.Checkpoint{Name: "m", GTIDSet: x.Position.Set, Stalled: x.Stalled})

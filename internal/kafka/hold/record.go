@@ -18,7 +18,7 @@ type Record struct {
 // Unframed reports whether the value has yet to be framed with its schema.
 func (r Record) Unframed() bool { return r.Subject != "" && r.Refusal == nil }
 
-// encode appends r without its topic, which its lane knows.
+// encode appends r without its topic, which its queue knows.
 func (r Record) encode(b []byte) []byte {
 	numbers := [...]int64{int64(r.Seq), r.TimestampMillis, int64(r.Partition), int64(r.Rule), int64(len(r.Headers))}
 	for _, n := range numbers {

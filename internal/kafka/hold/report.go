@@ -30,13 +30,13 @@ type TopicReport struct {
 	SchemaSince time.Time
 	SchemaRule  int32 // of a record that waits for the schema
 
-	count  int32
-	closed []bool // by lane
+	partitionCount int32
+	holding        []bool // by queue
 }
 
 // Report returns the state as of the last Tend.
 func (h *Holder) Report() *Report {
-	r := &Report{Topics: map[string]TopicReport{}, sink: h.o.Sink}
+	r := &Report{Topics: map[string]TopicReport{}, sink: h.opts.Sink}
 	if h.Idle() {
 		return r
 	}
@@ -44,28 +44,28 @@ func (h *Holder) Report() *Report {
 	for _, s := range h.stalls {
 		r.Topics[s.Name] = TopicReport{Topic: s, Stalled: true}
 	}
-	oldest := h.o.Ledger.oldestByTopic()
+	oldest := h.opts.Ledger.oldestByTopic()
 	for name, t := range h.topics {
-		x := r.Topics[name]
-		x.Name = name
-		x.count = t.count
-		x.SchemaErr = t.schemaErr
-		x.SchemaSince = t.schemaSince
+		tr := r.Topics[name]
+		tr.Name = name
+		tr.partitionCount = t.partitionCount
+		tr.SchemaErr = t.schemaErr
+		tr.SchemaSince = t.schemaSince
 		if t.schemaErr != nil {
-			x.Stalled = true
-			x.Rejected = true
-			x.Denied = true
-			x.SchemaRule = t.rule
-			x.OldestRow = cmp.Or(x.OldestRow, t.schemaRow) // a record in the sink is older than any held record
+			tr.Stalled = true
+			tr.Rejected = true
+			tr.Denied = true
+			tr.SchemaRule = t.rule
+			tr.OldestRow = cmp.Or(tr.OldestRow, t.schemaRow) // a record in the sink is older than any held record
 		}
 		if at, ok := oldest[name]; ok {
-			x.Oldest = at
+			tr.Oldest = at
 		}
-		for i := range t.lanes {
-			l := &t.lanes[i]
-			x.closed, x.Records, r.Spooled = append(x.closed, l.closed()), x.Records+l.queue.Len(), r.Spooled+l.queue.Len()
+		for i := range t.queues {
+			q := &t.queues[i]
+			tr.holding, tr.Records, r.Spooled = append(tr.holding, q.holding()), tr.Records+q.records.Len(), r.Spooled+q.records.Len()
 		}
-		r.Topics[name] = x
+		r.Topics[name] = tr
 	}
 	return r
 }
@@ -83,12 +83,12 @@ func (r *Report) Stalled() bool {
 // Holds is Holder.Holds at the time of the report.
 func (r *Report) Holds(rec *router.Record) bool {
 	t := r.Topics[rec.Topic]
-	return t.closed != nil && t.closed[Lane(r.sink, rec, t.count)]
+	return t.holding != nil && t.holding[Lane(r.sink, rec, t.partitionCount)]
 }
 
 // HoldsSame reports whether Holds has the same results in both reports.
 func (r *Report) HoldsSame(other *Report) bool {
 	return maps.EqualFunc(r.Topics, other.Topics, func(a, b TopicReport) bool {
-		return a.count == b.count && slices.Equal(a.closed, b.closed)
+		return a.partitionCount == b.partitionCount && slices.Equal(a.holding, b.holding)
 	})
 }

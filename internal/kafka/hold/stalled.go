@@ -14,9 +14,9 @@ import (
 // maxGroups bounds the GTID sets of a checkpoint.Stalled.
 const maxGroups = 16
 
-// stalled returns what is published beyond position, or nil. For each topic that is what this session has published,
+// stalledLocked returns what is published beyond position, or nil. For each topic that is what this session has published,
 // together with what the loaded checkpoint said.
-func (l *Ledger) stalled(position *gtid.Set, ahead checkpoint.Position) *checkpoint.Stalled {
+func (l *Ledger) stalledLocked(position *gtid.Set, ahead checkpoint.Position) *checkpoint.Stalled {
 	loaded := cmp.Or(l.loaded, &checkpoint.Stalled{Through: position})
 	out := &checkpoint.Stalled{Through: union(ahead.Set, loaded.Through), LatestMicros: l.Latest(), Rules: l.rules}
 	switch {
@@ -32,7 +32,7 @@ func (l *Ledger) stalled(position *gtid.Set, ahead checkpoint.Position) *checkpo
 	for topic, through := range waitingOf(loaded, position) {
 		topics[topic] = sets{ahead.Set, through}
 	}
-	for topic, p := range l.firstPins() {
+	for topic, p := range l.oldestPointsLocked() {
 		topics[topic] = sets{p.position.Set, cmp.Or(topics[topic].before, loaded.Through)}
 	}
 	groups := map[sets][]string{}
@@ -45,12 +45,12 @@ func (l *Ledger) stalled(position *gtid.Set, ahead checkpoint.Position) *checkpo
 			out.Waiting = append(out.Waiting, checkpoint.WaitingTopics{Topics: names, Through: through})
 		}
 	}
-	out.Waiting = compact(out.Waiting, position)
+	out.Waiting = mergeGroups(out.Waiting, position)
 	return out
 }
 
-// compact merges groups until there are at most maxGroups.
-func compact(groups []checkpoint.WaitingTopics, position *gtid.Set) (out []checkpoint.WaitingTopics) {
+// mergeGroups merges groups until there are at most maxGroups.
+func mergeGroups(groups []checkpoint.WaitingTopics, position *gtid.Set) (out []checkpoint.WaitingTopics) {
 	slices.SortFunc(groups, func(a, b checkpoint.WaitingTopics) int {
 		return cmp.Or(cmp.Compare(a.Through.Count(), b.Through.Count()), cmp.Compare(a.Topics[0], b.Topics[0]))
 	})
