@@ -23,6 +23,10 @@ const (
 	maxSchemaRetry = 5 * time.Second
 )
 
+// These are the values of the argument force, in Holder.store and Spool.Append. A record that is already out of the
+// sink has nowhere else to go, so it is stored even if that exceeds the limits.
+const ignoreLimits, respectLimits = true, false
+
 // ErrTopics is returned when too many topics are held.
 var ErrTopics = errors.New("too many topics are stalled")
 
@@ -136,7 +140,7 @@ func (h *Holder) Trim() (seqs []uint64, _ error) {
 				}
 				h.spool.Pop(&q.records, len(b))
 				if r := decode(name, b); first.Len() == 0 {
-					_ = h.spool.Append(&first, b, true) // cannot fail with force
+					_ = h.spool.Append(&first, b, ignoreLimits) // cannot fail
 				} else if seqs = append(seqs, r.Seq); r.Unframed() {
 					q.unframed--
 				}
@@ -194,7 +198,7 @@ func (h *Holder) Hold(r Record, now time.Time) error {
 	}
 	t.rule = r.Rule
 	q := &t.queues[Lane(h.opts.Sink, r.Record, t.partitionCount)]
-	return h.store(q, &q.records, r, now, false)
+	return h.store(q, &q.records, r, now, respectLimits)
 }
 
 // store moves a record to the Ledger and appends it to dst, which is or becomes part of q.
@@ -259,7 +263,8 @@ func (h *Holder) Tend(now time.Time) {
 
 func (h *Holder) recall(s stall.Topic, now time.Time) {
 	if slices.Contains(h.opts.DeadLetterTopics, s.Name) {
-		h.opts.Sink.Recall(s.Name, false, func(letter *router.Record, seq uint64) uint64 {
+		const takeRecords = false
+		h.opts.Sink.Recall(s.Name, takeRecords, func(letter *router.Record, seq uint64) uint64 {
 			return h.moveToLedger(h.opts.Origin(letter), seq, now)
 		})
 		return
@@ -281,7 +286,7 @@ func (h *Holder) recall(s stall.Topic, now time.Time) {
 		if fronts[q] == nil {
 			fronts[q] = &spool.Queue{}
 		}
-		_ = h.store(q, fronts[q], r, now, true) // cannot fail with force
+		_ = h.store(q, fronts[q], r, now, ignoreLimits) // cannot fail
 	}
 	for q, front := range fronts { // what the sink had is older than what the queue has
 		q.records.Prepend(front)

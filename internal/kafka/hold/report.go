@@ -47,14 +47,10 @@ func (h *Holder) Report() *Report {
 	oldest := h.opts.Ledger.oldestByTopic()
 	for name, t := range h.topics {
 		tr := r.Topics[name]
-		tr.Name = name
-		tr.partitionCount = t.partitionCount
-		tr.SchemaErr = t.schemaErr
-		tr.SchemaSince = t.schemaSince
+		tr.Name, tr.partitionCount = name, t.partitionCount
+		tr.SchemaErr, tr.SchemaSince = t.schemaErr, t.schemaSince
 		if t.schemaErr != nil {
-			tr.Stalled = true
-			tr.Rejected = true
-			tr.Denied = true
+			tr.Stalled, tr.Rejected, tr.Denied = true, true, true
 			tr.SchemaRule = t.rule
 			tr.OldestRow = cmp.Or(tr.OldestRow, t.schemaRow) // a record in the sink is older than any held record
 		}
@@ -63,7 +59,9 @@ func (h *Holder) Report() *Report {
 		}
 		for i := range t.queues {
 			q := &t.queues[i]
-			tr.holding, tr.Records, r.Spooled = append(tr.holding, q.holding()), tr.Records+q.records.Len(), r.Spooled+q.records.Len()
+			tr.holding = append(tr.holding, q.holding())
+			tr.Records += q.records.Len()
+			r.Spooled += q.records.Len()
 		}
 		r.Topics[name] = tr
 	}
