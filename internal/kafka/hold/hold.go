@@ -1,5 +1,7 @@
-// Package hold keeps the records of stalled topics out of a sink, so that the other topics flow, and releases them in
-// order. It starts no goroutine and reads no clock. DESIGN.md has its invariants.
+// Package hold keeps the records of stalled topics out of a sink. Those records would otherwise fill the sink's buffer,
+// and one missing topic would stop all the others. A Holder stores the records in a spool and later releases them in
+// order, and a Ledger keeps the checkpoint before them. The package starts no goroutine and reads no clock. DESIGN.md
+// has an example and the invariants.
 package hold
 
 import (
@@ -14,7 +16,7 @@ import (
 )
 
 const (
-	// maxTopics bounds the topics that are held. The records of further ones stay in the sink.
+	// maxTopics is how many topics can be held. The records of further stalled topics stay in the sink.
 	maxTopics = 1000
 	// turnRecords is how many records a queue releases before the next one has its turn.
 	turnRecords = 128
@@ -30,12 +32,12 @@ const ignoreLimits, respectLimits = true, false
 // ErrTopics is returned when too many topics are held.
 var ErrTopics = errors.New("too many topics are stalled")
 
-// Limits say where records wait.
+// Limits say where held records wait, and how much room they may use.
 type Limits struct {
 	Dir    string
 	Disk   int64 // bytes in Dir
-	Memory int64 // bytes that wait in memory when the disk takes no more
-	Window int64 // bytes that are released and not acknowledged
+	Memory int64 // bytes that wait in memory when the disk is full
+	Window int64 // bytes that may be released but not yet acknowledged
 }
 
 // Options configure a Holder. All but Budget and DeadLetterTopics are required.
@@ -44,37 +46,41 @@ type Options struct {
 
 	Sink   stall.Sink
 	Ledger *Ledger
-	Budget *spool.Budget // that Disk is a part of
-	// DeadLetterTopics are never held: the sink orders their records.
+	Budget *spool.Budget // the shared disk budget of which Limits.Disk is a part
+	// DeadLetterTopics are never spooled, because the sink must keep dead letters in order and count their parked keys.
 	DeadLetterTopics []string
-	// Origin returns the topic of the row that a record of such a topic stands for.
+	// Origin returns the topic for which a dead letter's row was meant.
 	Origin func(letter *router.Record) string
 	// Describe turns stall.Record.Refusal into Record.Refusal.
 	Describe func(refusal error) []byte
-	// Moved reports that the Ledger has taken over a record. It must acknowledge from in the tracker, and must not call
-	// the Sink.
+	// Moved reports that the Ledger has taken over a record, and has changed its sequence number. Moved must acknowledge
+	// the old number, from, in the tracker. It must not call the Sink.
 	Moved func(from, to uint64)
 }
 
-// Holder is the gate in front of a sink. The caller serializes its methods with each other and with the sink's Publish.
+// Holder stands in front of a sink, and stores the records that the sink cannot publish now. It has no lock of its own.
+// The caller must serialize its methods with each other and with the sink's Publish, or a new record could overtake
+// records that are on their way between the sink and a queue.
 type Holder struct {
 	opts         Options
 	spool        *spool.Spool
 	topics       map[string]*topic
-	ready        []*queue // may have records to release; the first has its turn
-	turnReleased int      // records that it has released
-	stalls       []stall.Topic
-	buf          []byte
+	ready        []*queue      // the queues that may have records to release; the first has its turn
+	turnReleased int           // how many records were released during this turn
+	stalls       []stall.Topic // the sink's stalls at the last Tend
+	buf          []byte        // reused for encoding
 }
 
 // topic is a topic that is stalled or has held records.
 type topic struct {
 	name string
-	// partitionCount is the number of partitions when it stalled. It decides a key's queue even after the topic has changed.
+	// partitionCount is the number of partitions when the topic stalled, or 0 if that is unknown. It decides a key's
+	// queue even after partitions were added, so that the records of one key are never in two queues.
 	partitionCount int32
-	// queues has one for each partition, and a last one for records without a key. Up to one partition, there is one queue.
+	// queues has one queue for each partition, and a last one for records without a key. If partitionCount is 0 or 1,
+	// there is only one queue.
 	queues []queue
-	rule   int32 // of the last record that was held
+	rule   int32 // the rule of the last record that was held
 
 	schemaErr      error // why its schema is unavailable, or nil
 	schemaSince    time.Time
@@ -83,16 +89,18 @@ type topic struct {
 	schemaFailures int
 }
 
-// queue is a queue of records. While it is closed, every new record of its keys joins it.
+// queue has the held records of one partition, oldest first.
 type queue struct {
 	topic    *topic
 	records  spool.Queue
-	stalled  bool
-	ready    bool // it is in Holder.ready
-	unframed int  // records that need their schema
-	recalls  int  // counts the changes of its first record other than by a release
+	stalled  bool // the partition was stalled at the last Tend
+	ready    bool // the queue is in Holder.ready
+	unframed int  // how many of its records still need their schema
+	recalls  int  // how often a recall has put records in front, which invalidates a Next
 }
 
+// holding reports whether new records must join the queue. That is still so after the stall has ended, until the queue
+// is empty, because a new record would otherwise overtake the held ones.
 func (q *queue) holding() bool { return q.stalled || q.records.Len() > 0 }
 
 func (q *queue) releasable() bool { return !q.stalled && q.records.Len() > 0 }
@@ -109,10 +117,11 @@ func New(o Options) *Holder {
 // Close drops all records.
 func (h *Holder) Close() { h.spool.Close() }
 
-// Unpublished passes visit the records that are held for a topic, and all that are in the sink. It removes the former,
-// so only Close may follow. An error means that the spool cannot be read.
+// Unpublished calls visit for every record in the sink, of any topic, and for the held records of the named topic. It
+// removes those held records, so only Close may be called afterwards. An error means that the spool cannot be read.
 func (h *Holder) Unpublished(name string, visit func(*router.Record)) error {
 	h.opts.Sink.Unacknowledged(visit)
+
 	t := h.topics[name]
 	for i := 0; t != nil && i < len(t.queues); i++ {
 		for records := &t.queues[i].records; records.Len() > 0; {
@@ -127,11 +136,12 @@ func (h *Holder) Unpublished(name string, visit func(*router.Record)) error {
 	return nil
 }
 
-// Trim removes all but the first record of each queue, for a caller that reads them again before any later one. It
-// returns their sequence numbers. After an error nothing may be released.
+// Trim removes all but the first record of each queue, and returns the sequence numbers of the removed records. The
+// caller must read their rows again before any later row. After an error, nothing may be released.
 func (h *Holder) Trim() (seqs []uint64, _ error) {
 	for name, t := range h.topics {
 		for i := range t.queues {
+			// The spool removes records only from the front. So set the first record aside, drop the rest, and put it back.
 			q, first := &t.queues[i], spool.Queue{}
 			for q.records.Len() > 0 && q.records.Len()+first.Len() > 1 {
 				b, err := h.spool.First(&q.records)
@@ -163,7 +173,7 @@ func (h *Holder) Holds(rec *router.Record) bool {
 	return t != nil && t.queues[Lane(h.opts.Sink, rec, t.partitionCount)].holding()
 }
 
-// Lane returns the queue of a record, for a topic with partitionCount partitions. Those without a key have one of their own.
+// Lane returns the index of a record's queue, in a topic with partitionCount partitions.
 func Lane(sink stall.Sink, rec *router.Record, partitionCount int32) int32 {
 	if partitionCount <= 1 {
 		return 0
@@ -171,10 +181,10 @@ func Lane(sink stall.Sink, rec *router.Record, partitionCount int32) int32 {
 	if partition := sink.PartitionOf(rec, partitionCount); partition >= 0 {
 		return partition % partitionCount
 	}
-	return partitionCount
+	return partitionCount // the last queue, for records without a key
 }
 
-// topicFor returns the state of a topic, or nil if there are too many.
+// topicFor returns the state of a topic, which it creates if necessary. It returns nil if too many topics are held.
 func (h *Holder) topicFor(name string, partitionCount int32) *topic {
 	t := h.topics[name]
 	if t == nil && len(h.topics) < maxTopics {
@@ -190,7 +200,7 @@ func (h *Holder) topicFor(name string, partitionCount int32) *topic {
 	return t
 }
 
-// Hold adds a copy of a record to its queue. An error says why there is no room; nothing has changed then.
+// Hold appends a copy of a record to its queue. An error says why there is no room, and the record is then not held.
 func (h *Holder) Hold(r Record, now time.Time) error {
 	t := h.topicFor(r.Topic, 0)
 	if t == nil {
@@ -201,34 +211,38 @@ func (h *Holder) Hold(r Record, now time.Time) error {
 	return h.store(q, &q.records, r, now, respectLimits)
 }
 
-// store moves a record to the Ledger and appends it to dst, which is or becomes part of q.
+// store moves a record from the tracker to the Ledger, and appends it to dst, which is or will become part of q.
 func (h *Holder) store(q *queue, dst *spool.Queue, r Record, now time.Time, force bool) error {
 	from, ledger := r.Seq, h.opts.Ledger
-	if isHeld(from) {
+	if isHeld(from) { // the record was released, and has come back from the sink
 		r.Seq = ledger.setReleasedSize(from, 0)
 	} else if seq, ok := ledger.add(r.Topic, from, now); ok {
 		r.Seq = seq
-	} else if !force { // with force, it stays in the tracker
+	} else if !force { // with force, the record is stored but stays in the tracker
 		return ErrTopics
 	}
+
 	b := r.encode(h.buf[:0])
-	if cap(b) <= 1<<20 {
+	if cap(b) <= 1<<20 { // do not keep the buffer of a huge record
 		h.buf = b
 	}
 	if err := h.spool.Append(dst, b, force); err != nil {
-		ledger.Acked([]uint64{r.Seq})
+		ledger.Acked([]uint64{r.Seq}) // undoes ledger.add; the tracker still has the record
 		return err
 	}
 	if r.Unframed() {
 		q.unframed++
 	}
+
+	// The tracker lets go of the record last, so that the tracker or the Ledger holds the checkpoint back at all times.
 	if !isHeld(from) && isHeld(r.Seq) {
 		h.opts.Moved(from, r.Seq)
 	}
 	return nil
 }
 
-// Tend closes the queues of stalled partitions, recalls their records from the sink, and opens the other queues.
+// Tend brings the queues up to date with the sink's stalls. It recalls the records of stalled partitions from the sink,
+// and makes the queues of recovered partitions ready for release.
 func (h *Holder) Tend(now time.Time) {
 	for _, t := range h.topics {
 		for i := range t.queues {
@@ -236,12 +250,14 @@ func (h *Holder) Tend(now time.Time) {
 		}
 	}
 	for _, s := range h.opts.Sink.Stalls() {
+		// If a stall is not isolated, all of Kafka may be down, and setting records aside would help no other topic.
 		if s.Isolated || h.topics[s.Name] != nil {
 			h.recall(s, now)
 		}
 	}
-	h.stalls = h.opts.Sink.Stalls() // with what is left there
-	// The queues keep their order, or a slow catch-up would never reach the last ones.
+	h.stalls = h.opts.Sink.Stalls() // asked again, because the recalls have changed the counts
+
+	// The ready queues keep their order. Otherwise a slow catch-up would never reach the last ones.
 	h.ready = slices.DeleteFunc(h.ready, func(q *queue) bool {
 		q.ready = q.releasable()
 		return !q.ready
@@ -261,21 +277,28 @@ func (h *Holder) Tend(now time.Time) {
 	}
 }
 
+// recall marks the queues of a topic's stalled partitions, and moves their records from the sink to those queues.
 func (h *Holder) recall(s stall.Topic, now time.Time) {
 	if slices.Contains(h.opts.DeadLetterTopics, s.Name) {
+		// Dead letters stay in the sink. The Ledger counts each under its row's own topic, because that is the topic by
+		// which a restart decides whether the row is already published.
 		const takeRecords = false
 		h.opts.Sink.Recall(s.Name, takeRecords, func(letter *router.Record, seq uint64) uint64 {
 			return h.moveToLedger(h.opts.Origin(letter), seq, now)
 		})
 		return
 	}
+
 	t := h.topicFor(s.Name, s.Count)
 	if t == nil {
 		return
 	}
 	for i := range t.queues {
+		// If the number of partitions has changed, the queues do not correspond to the partitions, so all of them wait.
 		t.queues[i].stalled = s.Partitions == nil || s.Count != t.partitionCount || slices.Contains(s.Partitions, int32(i))
 	}
+
+	// If the spool is exhausted, the records stay in the sink, and only their accounting moves to the Ledger.
 	keep := func(_ *router.Record, seq uint64) uint64 { return h.moveToLedger(s.Name, seq, now) }
 	fronts := map[*queue]*spool.Queue{}
 	for _, old := range h.opts.Sink.Recall(s.Name, !h.spool.Exhausted(), keep) {
@@ -288,16 +311,18 @@ func (h *Holder) recall(s stall.Topic, now time.Time) {
 		}
 		_ = h.store(q, fronts[q], r, now, ignoreLimits) // cannot fail
 	}
-	for q, front := range fronts { // what the sink had is older than what the queue has
+
+	// The sink's records are older than those in the queue, so they go in front.
+	for q, front := range fronts {
 		q.records.Prepend(front)
 		q.recalls++
 	}
 }
 
-// moveToLedger moves a record that stays in the sink to the Ledger.
+// moveToLedger lets the Ledger take over a record that stays in the sink, and returns the record's new sequence number.
 func (h *Holder) moveToLedger(topic string, seq uint64, now time.Time) uint64 {
 	if isHeld(seq) {
-		return h.opts.Ledger.setReleasedSize(seq, 0)
+		return h.opts.Ledger.setReleasedSize(seq, 0) // a stalled record must not use up Limits.Window
 	}
 	held, ok := h.opts.Ledger.add(topic, seq, now)
 	if !ok {
@@ -307,29 +332,31 @@ func (h *Holder) moveToLedger(topic string, seq uint64, now time.Time) uint64 {
 	return held
 }
 
-// Next is the first record of a queue.
+// Next is a copy of the first record of a queue. The record stays in the queue until Release.
 type Next struct {
 	Record
 
 	queue    *queue
-	size     int
-	recalls  int
-	unframed bool
+	size     int  // its bytes in the spool
+	recalls  int  // queue.recalls when the record was read
+	unframed bool // the record needed its schema when it was read
 }
 
-// Next returns a record that can be released, or nil. It looks either at the queues that have unframed records or at the
-// others, so that waiting for a registry does not delay those. The caller owns the record, and may frame it without
-// serializing. An error means that the spool cannot be read.
+// Next returns a record that can be released, or nil. With framing, it looks only at the queues that have unframed
+// records, and otherwise only at the rest, so that a slow Schema Registry does not delay the rest. The caller owns the
+// record, and may frame it without holding its lock. An error means that the spool cannot be read.
 func (h *Holder) Next(framing bool, now time.Time) (*Next, error) {
 	if len(h.ready) == 0 || h.opts.Ledger.Released() >= h.opts.Window {
 		return nil, nil
 	}
+
 	if h.turnReleased >= turnRecords {
 		h.ready, h.turnReleased = append(h.ready[1:], h.ready[0]), 0
 	}
 	for len(h.ready) > 0 && h.ready[0].records.Len() == 0 {
 		h.ready[0].ready, h.ready = false, h.ready[1:]
 	}
+
 	for _, q := range h.ready {
 		if q.records.Len() == 0 || framing != (q.unframed > 0) || framing && now.Before(q.topic.schemaRetry) {
 			continue
@@ -344,15 +371,17 @@ func (h *Holder) Next(framing bool, now time.Time) (*Next, error) {
 	return nil, nil
 }
 
-// Release passes n to send, and removes it from its queue if that succeeds. It does nothing if n is no longer first.
+// Release passes n to send, and removes the record from its queue if send succeeds. It sends nothing if, since Next,
+// the partition has stalled again or a recall has put older records in front.
 func (h *Holder) Release(n *Next, send func(Record) error) error {
 	q, r := n.queue, n.Record
-	if n.unframed {
+	if n.unframed { // the caller has had an answer from the registry
 		q.topic.schemaErr, q.topic.schemaFailures = nil, 0
 	}
 	if q.recalls != n.recalls || q.stalled {
 		return nil
 	}
+
 	if isHeld(r.Seq) {
 		r.Seq = h.opts.Ledger.setReleasedSize(r.Seq, n.size)
 	}
@@ -362,6 +391,7 @@ func (h *Holder) Release(n *Next, send func(Record) error) error {
 		}
 		return err
 	}
+
 	h.spool.Pop(&q.records, n.size)
 	h.turnReleased++
 	if n.unframed {
@@ -370,7 +400,8 @@ func (h *Holder) Release(n *Next, send func(Record) error) error {
 	return nil
 }
 
-// AwaitSchema reports that the schema of a record's topic is unavailable, and whether that is news.
+// AwaitSchema records that the schema of a record's topic is unavailable, and schedules the next attempt. It reports
+// whether the topic has only now begun to wait.
 func (h *Holder) AwaitSchema(rec *router.Record, cause error, now time.Time) (first bool) {
 	t := h.topicFor(rec.Topic, 0)
 	if t == nil {

@@ -11,8 +11,13 @@ import (
 	"outbox-relay/checkpoint"
 )
 
-// A held record has a sequence number of the Ledger instead of the tracker's. From the top, its bits are: a flag, the
-// index of its topic, its weight while it is being released, and a serial number.
+// A held record has a sequence number from the Ledger instead of the tracker. An acknowledgement returns only that
+// number, so the number contains everything that the Ledger needs to know about the record:
+//
+//	bit 63      set, to distinguish the number from the tracker's
+//	bits 52-62  the index of the record's topic in Ledger.topics
+//	bits 40-51  the weight: the record's size in weightUnit while it is released, and 0 while it waits
+//	bits 0-39   a serial number, which identifies the record's resume point
 const (
 	heldBit     = 1 << 63
 	topicShift  = 52
@@ -24,7 +29,8 @@ const (
 )
 
 const (
-	// pointInterval is how long records join one pin, and so about how much of a stalled topic a restart repeats.
+	// pointInterval is how long newly held records share one resume point. It is therefore roughly how much of a stalled
+	// topic a restart publishes again.
 	pointInterval = 250 * time.Millisecond
 	maxPoints     = 128
 )
@@ -39,36 +45,40 @@ func ID(seq uint64) uint64 {
 	return seq
 }
 
-// resumePoint is a position of the tracker that some held records come after.
+// resumePoint is an earlier position of the tracker, from which a restart would read a group of held records again. The
+// position was taken before the tracker let go of any of those records, so it contains none of their transactions.
 type resumePoint struct {
 	position    checkpoint.Position
-	server      string // that its binlog coordinates belong to; empty until the next save
+	server      string // the server of position's binlog coordinates; empty until the next save
 	createdAt   time.Time
-	firstSerial uint64           // of its first record; the records up to the next pin's are its own
-	firstSeq    uint64           // the lowest that they had in the tracker
-	records     map[uint16]int64 // unacknowledged, by topic
+	firstSerial uint64           // its records have the serial numbers from here to the next point's
+	firstSeq    uint64           // the lowest sequence number that its records had in the tracker
+	records     map[uint16]int64 // its unacknowledged records, by the index of their topic
 }
 
-// Ledger takes over from the tracker the accounting of held records. The tracker then counts them as acknowledged and
-// moves on, and the Ledger keeps the checkpoint before them. It does no I/O and is safe for concurrent use.
+// Ledger counts the held records that Kafka has not acknowledged, and keeps the checkpoint before them. The tracker
+// cannot do that, because it needs an entry for every transaction after its oldest outstanding record, and a stall can
+// last for days. The tracker therefore treats a held record as acknowledged and moves ahead, and the checkpoint uses
+// the Ledger's oldest resume point instead. The Ledger does no I/O, and is safe for concurrent use.
 type Ledger struct {
 	tracker *checkpoint.Tracker
-	rules   string
-	latest  atomic.Int64 // commit time
+	rules   string       // see checkpoint.Stalled.Rules
+	latest  atomic.Int64 // the latest commit time that was read, in microseconds
 
+	// mu guards the fields below. The Ledger calls the tracker while it holds mu.
 	mu         sync.Mutex
-	points     []*resumePoint // oldest first; each has records
+	points     []*resumePoint // oldest first; each has unacknowledged records
 	nextSerial uint64
 	topics     []ledgerTopic
-	indexes    map[string]uint16
-	weight     int64  // of the released records, in weightUnit
-	changes    uint64 // counts what is worth a save although the tracker has not moved
+	indexes    map[string]uint16 // into topics, for the topics that have held records
+	weight     int64             // the total of the released records, in weightUnit
+	changes    uint64            // counts the changes that are worth a save although the tracker has not moved
 
 	snapshotEnd uint64 // see SnapshotEnds; 0 before that call
 
 	loaded   *checkpoint.Stalled // from the checkpoint, until the position has passed it; immutable
-	diverged bool                // the source has lost transactions that may be in a pin or in flight
-	rerouted *gtid.GTID          // the last one of Rerouted, until the position has passed it
+	diverged bool                // the source has lost transactions that may be in a resume point or in flight
+	rerouted *gtid.GTID          // the last argument of Rerouted, until the position has passed it
 }
 
 type ledgerTopic struct {
@@ -76,8 +86,8 @@ type ledgerTopic struct {
 	records int64 // 0 if the index is free
 }
 
-// NewLedger returns the ledger of a session. loaded is from its checkpoint, was written under these rules, and may be
-// nil.
+// NewLedger returns the ledger of a session. rules is the fingerprint of the session's rules. loaded comes from the
+// session's checkpoint, and may be nil. It must have been written under the same rules.
 func NewLedger(tracker *checkpoint.Tracker, rules string, loaded *checkpoint.Stalled) *Ledger {
 	l := &Ledger{tracker: tracker, rules: rules, indexes: map[string]uint16{}, loaded: loaded}
 	if loaded != nil {
@@ -102,6 +112,7 @@ func (l *Ledger) Latest() int64 { return l.latest.Load() }
 func (l *Ledger) add(topic string, seq uint64, now time.Time) (uint64, bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	index, known := l.indexes[topic]
 	if !known {
 		free := slices.IndexFunc(l.topics, func(t ledgerTopic) bool { return t.records == 0 })
@@ -115,6 +126,8 @@ func (l *Ledger) add(topic string, seq uint64, now time.Time) (uint64, bool) {
 		index = uint16(free)
 		l.topics[index].name, l.indexes[topic] = topic, index
 	}
+
+	// The record is still outstanding in the tracker, so the tracker's position is before it, as is any earlier point.
 	if n := len(l.points); n == 0 || now.Sub(l.points[n-1].createdAt) >= pointInterval {
 		l.mergePointsLocked()
 		l.points = append(l.points, &resumePoint{
@@ -122,6 +135,7 @@ func (l *Ledger) add(topic string, seq uint64, now time.Time) (uint64, bool) {
 			records: map[uint16]int64{},
 		})
 	}
+
 	newest := l.points[len(l.points)-1]
 	newest.records[index]++
 	newest.firstSeq = min(newest.firstSeq, seq)
@@ -130,11 +144,13 @@ func (l *Ledger) add(topic string, seq uint64, now time.Time) (uint64, bool) {
 	return heldBit | uint64(index)<<topicShift | (l.nextSerial - 1), true
 }
 
-// mergePointsLocked makes room for a pin by merging the two that then span the shortest time.
+// mergePointsLocked makes room for another resume point, by merging the two neighbors that together span the shortest
+// time. The merged point has the older position, so a merge can only cause more duplicates after a restart.
 func (l *Ledger) mergePointsLocked() {
 	if len(l.points) < maxPoints {
 		return
 	}
+
 	span := func(i int) time.Duration { return l.points[i+2].createdAt.Sub(l.points[i].createdAt) }
 	best := 0
 	for i := range len(l.points) - 2 {
@@ -142,6 +158,7 @@ func (l *Ledger) mergePointsLocked() {
 			best = i
 		}
 	}
+
 	to, from := l.points[best], l.points[best+1]
 	for index, n := range from.records {
 		to.records[index] += n
@@ -150,10 +167,11 @@ func (l *Ledger) mergePointsLocked() {
 	l.points = slices.Delete(l.points, best+1, best+2)
 }
 
-// Acked counts the held records among seqs as acknowledged, and returns the others, in the memory of seqs.
+// Acked counts the held records among seqs as acknowledged. It returns the other sequence numbers, which belong to the
+// tracker, and reuses the memory of seqs for them.
 func (l *Ledger) Acked(seqs []uint64) []uint64 {
 	if !slices.ContainsFunc(seqs, isHeld) {
-		return seqs
+		return seqs // the usual case needs no lock
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -168,26 +186,29 @@ func (l *Ledger) Acked(seqs []uint64) []uint64 {
 func (l *Ledger) ackLocked(seq uint64) {
 	index := uint16(seq >> topicShift & topicMask)
 	i := sort.Search(len(l.points), func(i int) bool { return l.points[i].firstSerial > seq&serialMask }) - 1
-	if i < 0 || l.points[i].records[index] == 0 { // as in the tracker: a checkpoint could skip rows
+	if i < 0 || l.points[i].records[index] == 0 { // as in the tracker, continuing could make a checkpoint skip rows
 		panic("hold: an acknowledgement too many")
 	}
+
 	p, t := l.points[i], &l.topics[index]
 	l.weight -= int64(seq >> weightShift & weightMask)
 	t.records--
 	if t.records == 0 {
 		delete(l.indexes, t.name)
 	}
+
 	p.records[index]--
 	if p.records[index] == 0 {
 		delete(p.records, index)
-		l.changes++
+		l.changes++ // the checkpoint may now be able to report more of this topic as published
 	}
 	if len(p.records) == 0 {
 		l.points = slices.Delete(l.points, i, i+1)
 	}
 }
 
-// setReleasedSize returns seq for a record of which size bytes count as released; 0 if it waits.
+// setReleasedSize sets how many bytes of a held record count toward Limits.Window, and returns the record's sequence
+// number with that weight. size is 0 for a record that waits.
 func (l *Ledger) setReleasedSize(seq uint64, size int) uint64 {
 	weight := min(uint64(size+weightUnit-1)/weightUnit, weightMask)
 	l.mu.Lock()
@@ -232,7 +253,7 @@ func (l *Ledger) oldestByTopic() map[string]time.Time {
 	return out
 }
 
-// oldestPointsLocked returns the oldest pin of each topic.
+// oldestPointsLocked returns the oldest resume point of each topic that has held records.
 func (l *Ledger) oldestPointsLocked() map[string]*resumePoint {
 	out := make(map[string]*resumePoint, len(l.indexes))
 	for _, p := range l.points {
@@ -248,18 +269,20 @@ func (l *Ledger) oldestPointsLocked() map[string]*resumePoint {
 	return out
 }
 
-// Passed reports whether no record is held that had this sequence number in the tracker, or an earlier one.
+// Passed reports whether Kafka has acknowledged every held record whose number in the tracker was seq or lower.
 func (l *Ledger) Passed(seq uint64) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return !slices.ContainsFunc(l.points, func(p *resumePoint) bool { return p.firstSeq <= seq })
 }
 
-// Forget reports transactions that the source has lost, before the tracker learns of them. Their GTIDs may come again,
-// so until nothing is held or in flight, checkpoints say nothing about what is published beyond their position.
+// Forget reports transactions that the source has lost. Call it before the tracker learns of them. The source may reuse
+// their GTIDs, and a restart must not mistake the new transactions for published ones. Checkpoints therefore have no
+// Stalled until nothing is held or in flight.
 func (l *Ledger) Forget(lost *gtid.Set) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	l.diverged, l.loaded = true, nil
 	l.changes++
 	for _, p := range l.points {
@@ -270,9 +293,9 @@ func (l *Ledger) Forget(lost *gtid.Set) {
 	}
 }
 
-// Rerouted reports a transaction with a record for another topic than its INSERT names, before that is enqueued. A
-// Replay knows only the INSERT's topic, so it could take the row for published while its record was still waiting.
-// Until their position has passed it, checkpoints therefore say nothing about what is published beyond.
+// Rerouted reports a transaction in which a record goes to a different topic than the row's INSERT would. Call it
+// before that record is enqueued. A Replay knows only the INSERT's topic, so it could treat the row as published while
+// the record was still waiting. Checkpoints therefore have no Stalled until their position has passed the transaction.
 func (l *Ledger) Rerouted(id gtid.GTID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -286,11 +309,12 @@ func (l *Ledger) SnapshotEnds(seq uint64) {
 	l.snapshotEnd = seq
 }
 
-// passSnapshotLocked moves the oldest pin to the end of the snapshot once Kafka has acknowledged all of the snapshot's
-// rows. ahead is the tracker's position.
+// passSnapshotLocked moves the oldest resume point to the end of the snapshot once Kafka has acknowledged all of the
+// snapshot's rows. ahead is the tracker's position.
 //
-// A row from the binlog can be held while the last rows of the snapshot are still in flight. Its pin would then keep
-// the checkpoint inside the snapshot for as long as the stall lasts, and every restart would repeat those rows.
+// A row from the binlog can be held while the last rows of the snapshot are still in flight. Its resume point would
+// then keep the checkpoint inside the snapshot for as long as the stall lasts, and every restart would repeat those
+// rows.
 func (l *Ledger) passSnapshotLocked(ahead checkpoint.Position) {
 	holdsSnapshotRows := func(p *resumePoint) bool { return p.firstSeq <= l.snapshotEnd }
 	isAcknowledged := l.snapshotEnd > 0 && !ahead.Snapshot.Reading() && !slices.ContainsFunc(l.points, holdsSnapshotRows)
@@ -310,11 +334,11 @@ func (l *Ledger) Position() checkpoint.Position {
 	return l.tracker.Position()
 }
 
-// Progress is what a checkpoint may say.
+// Progress is what a checkpoint may safely store.
 type Progress struct {
 	// Position is before every unacknowledged record. Its Generation also counts the changes of Stalled.
 	Position checkpoint.Position
-	Server   string              // that its binlog coordinates belong to
+	Server   string              // the server of Position's binlog coordinates
 	Stalled  *checkpoint.Stalled // may be nil
 }
 
@@ -322,6 +346,8 @@ type Progress struct {
 func (l *Ledger) Progress(server string) Progress {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
+	// While records are held, the tracker's position is ahead of them, and the oldest resume point replaces it.
 	ahead := l.tracker.Position()
 	out := Progress{Position: ahead, Server: server}
 	for _, p := range l.points {
@@ -334,6 +360,8 @@ func (l *Ledger) Progress(server string) Progress {
 		out.Position, out.Server = l.points[0].position, l.points[0].server
 	}
 	out.Position.Generation = ahead.Generation + l.changes
+
+	// Drop the state that the position has left behind.
 	l.diverged = l.diverged && (len(l.points) > 0 || ahead.InFlight > 0)
 	if l.loaded != nil && out.Position.Set.ContainsSet(l.loaded.Through) {
 		l.loaded = nil
@@ -342,7 +370,8 @@ func (l *Ledger) Progress(server string) Progress {
 		l.rerouted = nil
 	}
 
-	// A second SELECT may return other rows, so nothing of a snapshot, or after it, can be left out.
+	// Stalled lets a restart omit rows, so the restart must read the same rows again. A snapshot's second SELECT may
+	// return different ones. Forget and Rerouted explain the other two conditions.
 	repeatable := !l.diverged && l.rerouted == nil && !out.Position.Snapshot.Reading()
 	stalls := len(l.points) > 0 || l.loaded != nil
 	if stalls && repeatable {

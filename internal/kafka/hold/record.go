@@ -10,15 +10,16 @@ import (
 type Record struct {
 	*router.Record
 
-	Seq uint64
+	Seq uint64 // the sequence number, from the tracker or from the Ledger
 	// Refusal is the caller's description of why the record is poison, or nil.
 	Refusal []byte
 }
 
-// Unframed reports whether the value has yet to be framed with its schema.
+// Unframed reports whether the value has yet to be framed, that is, encoded for its schema in the Schema Registry.
 func (r Record) Unframed() bool { return r.Subject != "" && r.Refusal == nil }
 
-// encode appends r without its topic, which its queue knows.
+// encode appends r to b, without the topic, which the queue knows. The spool does not outlive the process, so this
+// format may change.
 func (r Record) encode(b []byte) []byte {
 	numbers := [...]int64{int64(r.Seq), r.TimestampMillis, int64(r.Partition), int64(r.Rule), int64(len(r.Headers))}
 	for _, n := range numbers {
@@ -42,6 +43,7 @@ func appendString(b []byte, s string) []byte {
 	return append(binary.AppendVarint(b, int64(len(s))), s...)
 }
 
+// appendBytes writes nil as the length -1, because a null key or value differs from an empty one.
 func appendBytes(b, field []byte) []byte {
 	if field == nil {
 		return binary.AppendVarint(b, -1)
@@ -62,6 +64,7 @@ func decode(topic string, b []byte) Record {
 		}
 		return field
 	}
+
 	r := Record{Record: &router.Record{Topic: topic}, Seq: uint64(number())}
 	r.TimestampMillis, r.Partition, r.Rule = number(), int32(number()), int32(number())
 	r.Headers = make([]router.Header, number())

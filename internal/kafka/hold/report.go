@@ -13,9 +13,9 @@ import (
 // Report is the state of a Holder at one moment. It is immutable.
 type Report struct {
 	Topics  map[string]TopicReport
-	Spooled int   // records, of all topics
+	Spooled int   // the records in the spool, of all topics
 	Room    int64 // bytes that the disk can still take
-	Err     error // why it has not taken the last record, or nil
+	Err     error // why the last record could not be written to the disk, or nil
 
 	sink stall.Sink
 }
@@ -28,10 +28,10 @@ type TopicReport struct {
 	Stalled     bool
 	SchemaErr   error
 	SchemaSince time.Time
-	SchemaRule  int32 // of a record that waits for the schema
+	SchemaRule  int32 // the rule of a record that waits for the schema
 
 	partitionCount int32
-	holding        []bool // by queue
+	holding        []bool // the result of queue.holding, for each queue
 }
 
 // Report returns the state as of the last Tend.
@@ -40,16 +40,18 @@ func (h *Holder) Report() *Report {
 	if h.Idle() {
 		return r
 	}
+
 	r.Room, r.Err = h.spool.Room(), h.spool.Err()
 	for _, s := range h.stalls {
 		r.Topics[s.Name] = TopicReport{Topic: s, Stalled: true}
 	}
+
 	oldest := h.opts.Ledger.oldestByTopic()
 	for name, t := range h.topics {
 		tr := r.Topics[name]
 		tr.Name, tr.partitionCount = name, t.partitionCount
 		tr.SchemaErr, tr.SchemaSince = t.schemaErr, t.schemaSince
-		if t.schemaErr != nil {
+		if t.schemaErr != nil { // the sink does not know of this stall, because the records never reach it
 			tr.Stalled, tr.Rejected, tr.Denied = true, true, true
 			tr.SchemaRule = t.rule
 			tr.OldestRow = cmp.Or(tr.OldestRow, t.schemaRow) // a record in the sink is older than any held record
@@ -68,7 +70,7 @@ func (h *Holder) Report() *Report {
 	return r
 }
 
-// Stalled reports whether any topic is.
+// Stalled reports whether any topic is stalled.
 func (r *Report) Stalled() bool {
 	for _, t := range r.Topics {
 		if t.Stalled {

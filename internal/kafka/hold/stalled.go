@@ -14,8 +14,12 @@ import (
 // maxGroups bounds the GTID sets of a checkpoint.Stalled.
 const maxGroups = 16
 
-// stalledLocked returns what is published beyond position, or nil. For each topic that is what this session has published,
-// together with what the loaded checkpoint said.
+// stalledLocked returns what is published beyond the checkpoint's position, or nil if nothing is. ahead is the
+// tracker's position. For each topic, the result combines what this session has published with what the loaded
+// checkpoint reported, because this session may not have read that far yet.
+//
+// For example, the tracker is at 1-50. Records of topic A are held since transaction 11, and those of B since 31. The
+// position is then 1-10, and Through is 1-50. Waiting has A without a set, which means the position, and B with 1-30.
 func (l *Ledger) stalledLocked(position *gtid.Set, ahead checkpoint.Position) *checkpoint.Stalled {
 	loaded := cmp.Or(l.loaded, &checkpoint.Stalled{Through: position})
 	out := &checkpoint.Stalled{Through: union(ahead.Set, loaded.Through), LatestMicros: l.Latest(), Rules: l.rules}
@@ -23,10 +27,12 @@ func (l *Ledger) stalledLocked(position *gtid.Set, ahead checkpoint.Position) *c
 	case position.ContainsSet(out.Through):
 		return nil
 	case !ahead.Set.ContainsSet(loaded.Through):
-		out.Last = loaded.Last
+		out.Last = loaded.Last // the earlier session had read further
 	case ahead.Last.Number > 0 && ahead.LastCommitMicros > 0:
 		out.Last = &checkpoint.Last{GTID: ahead.Last.String(), CommitMicros: ahead.LastCommitMicros}
 	}
+
+	// Find how far each waiting topic is published, by this session (now) and by earlier ones (before).
 	type sets struct{ now, before *gtid.Set }
 	topics := map[string]sets{}
 	for topic, through := range waitingOf(loaded, position) {
@@ -35,6 +41,8 @@ func (l *Ledger) stalledLocked(position *gtid.Set, ahead checkpoint.Position) *c
 	for topic, p := range l.oldestPointsLocked() {
 		topics[topic] = sets{p.position.Set, cmp.Or(topics[topic].before, loaded.Through)}
 	}
+
+	// Topics with the same sets share a group. A group that is not behind the other topics needs no mention.
 	groups := map[sets][]string{}
 	for topic, s := range topics {
 		groups[s] = append(groups[s], topic)
@@ -49,7 +57,8 @@ func (l *Ledger) stalledLocked(position *gtid.Set, ahead checkpoint.Position) *c
 	return out
 }
 
-// mergeGroups merges groups until there are at most maxGroups.
+// mergeGroups merges groups with similar progress until there are at most maxGroups. A merged group keeps only the
+// transactions that all its members have, which is safe because reporting too little only causes duplicates.
 func mergeGroups(groups []checkpoint.WaitingTopics, position *gtid.Set) (out []checkpoint.WaitingTopics) {
 	slices.SortFunc(groups, func(a, b checkpoint.WaitingTopics) int {
 		return cmp.Or(cmp.Compare(a.Through.Count(), b.Through.Count()), cmp.Compare(a.Topics[0], b.Topics[0]))
@@ -60,7 +69,7 @@ func mergeGroups(groups []checkpoint.WaitingTopics, position *gtid.Set) (out []c
 			merged.Topics, merged.Through = append(merged.Topics, g.Topics...), gtid.Intersect(merged.Through, g.Through)
 		}
 		if position.ContainsSet(merged.Through) {
-			merged.Through = nil
+			merged.Through = nil // nil stands for the position
 		}
 		out = append(out, merged)
 	}
@@ -78,12 +87,13 @@ func waitingOf(s *checkpoint.Stalled, position *gtid.Set) map[string]*gtid.Set {
 	return out
 }
 
-// Replay says which rows an earlier session has published, while a session reads them again. One goroutine uses it.
+// Replay reports which rows an earlier session has already published, while this session reads their transactions
+// again. It is not safe for concurrent use.
 type Replay struct {
 	ledger  *Ledger
 	loaded  *checkpoint.Stalled
-	waiting map[string]*gtid.Set
-	read    *gtid.Set
+	waiting map[string]*gtid.Set // the result of waitingOf
+	read    *gtid.Set            // the start position, and the transactions read since
 }
 
 // Replay returns nil unless the loaded checkpoint has rows that are published beyond its position. Call it before the
@@ -98,8 +108,9 @@ func (l *Ledger) Replay() *Replay {
 	return &Replay{ledger: l, loaded: l.loaded, waiting: waitingOf(l.loaded, start), read: start.Clone()}
 }
 
-// Read reports the next transaction, before the tracker has it. It returns false if the replay is over, because
-// everything was read again or the transaction is later than all of it. Call End then.
+// Read reports the next transaction, before the tracker has it. It returns false if the replay is over, and the caller
+// must then call End. That is the case once all transactions were read again, or at a transaction that committed later
+// than any of them. Such a transaction is new, even if the source has given it a GTID that is in the checkpoint.
 func (r *Replay) Read(ranges []gtid.Range, commitMicros int64) bool {
 	if commitMicros > r.loaded.LatestMicros || r.read.ContainsSet(r.loaded.Through) {
 		return false
@@ -119,13 +130,13 @@ func (r *Replay) Reused(id gtid.GTID, commitMicros int64) bool {
 // Seen reports whether the earlier session has read a transaction.
 func (r *Replay) Seen(id gtid.GTID) bool { return r.loaded.Through.Contains(id) }
 
-// Published reports whether it has published the transaction's rows for a topic.
+// Published reports whether the earlier session has published the transaction's rows for a topic.
 func (r *Replay) Published(id gtid.GTID, topic string) bool {
 	return cmp.Or(r.waiting[topic], r.loaded.Through).Contains(id)
 }
 
-// End withdraws the claim to transactions that were not found again, since the source may reuse their GTIDs. It
-// returns them.
+// End returns the transactions that the earlier session published but that were not found again. Later checkpoints do
+// not report those transactions as published, because the source may reuse their GTIDs.
 func (r *Replay) End() (unread *gtid.Set) {
 	l, found := r.ledger, *r.loaded
 	found.Through = gtid.Intersect(found.Through, r.read)
@@ -135,13 +146,15 @@ func (r *Replay) End() (unread *gtid.Set) {
 			found.Waiting[i].Through = gtid.Intersect(g.Through, r.read)
 		}
 	}
+
 	unread = gtid.Minus(r.loaded.Through, r.read)
 	if !unread.IsEmpty() {
 		found.Last = nil
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.loaded != nil {
+	if l.loaded != nil { // the Ledger may have dropped it in the meantime
 		l.loaded = &found
 		l.changes++
 	}
