@@ -80,11 +80,11 @@ func (s *topicSkips) find(rec *router.Record, from *origin, n int) (_ *checkpoin
 // skip was made. If the skip has no exact information, the result is true.
 func (s *topicSkips) rowWasWaiting(skip *checkpoint.TopicSkip, rec *router.Record, id gtid.GTID, n int) bool {
 	// Exact information needs a sink to compute the partition, and a transaction in Listed. The row was then waiting if it
-	// is at or after a position in First, either for unknownPartition or for its own partition. hold.Lane returns that
-	// partition, given the number of partitions that the topic had at the time of the skip.
+	// is at or after a position in First, either for unknownPartition or for its own partition. hold.QueueIndex returns
+	// that partition, given the number of partitions that the topic had at the time of the skip.
 	return s.sink == nil || skip.Listed == nil || !skip.Listed.Contains(id) ||
 		isAtOrAfterAny(skip.First[unknownPartition], id, n) ||
-		isAtOrAfterAny(skip.First[hold.Lane(s.sink, rec, skip.Partitions)], id, n)
+		isAtOrAfterAny(skip.First[hold.QueueIndex(s.sink, rec, skip.Partitions)], id, n)
 }
 
 // remainingAfter returns the skips that a checkpoint at p must keep, because they may cover rows after p. They are
@@ -155,7 +155,7 @@ func extendSkipToRecord(skip *checkpoint.TopicSkip, sink stall.Sink, rec *router
 		if position == nil { // the position is then in the record's last header
 			position = rec.Headers[len(rec.Headers)-1].Value
 		}
-		extendSkipFrom(skip, hold.Lane(sink, rec, skip.Partitions), string(position))
+		extendSkipFrom(skip, hold.QueueIndex(sink, rec, skip.Partitions), string(position))
 	}
 }
 

@@ -170,11 +170,11 @@ func (h *Holder) Holds(rec *router.Record) bool {
 		return false
 	}
 	t := h.topics[rec.Topic]
-	return t != nil && t.queues[Lane(h.opts.Sink, rec, t.partitionCount)].holding()
+	return t != nil && t.queues[QueueIndex(h.opts.Sink, rec, t.partitionCount)].holding()
 }
 
-// Lane returns the index of a record's queue, in a topic with partitionCount partitions.
-func Lane(sink stall.Sink, rec *router.Record, partitionCount int32) int32 {
+// QueueIndex returns the index of a record's queue, in a topic with partitionCount partitions.
+func QueueIndex(sink stall.Sink, rec *router.Record, partitionCount int32) int32 {
 	if partitionCount <= 1 {
 		return 0
 	}
@@ -207,7 +207,7 @@ func (h *Holder) Hold(r Record, now time.Time) error {
 		return ErrTopics
 	}
 	t.rule = r.Rule
-	q := &t.queues[Lane(h.opts.Sink, r.Record, t.partitionCount)]
+	q := &t.queues[QueueIndex(h.opts.Sink, r.Record, t.partitionCount)]
 	return h.store(q, &q.records, r, now, respectLimits)
 }
 
@@ -302,7 +302,7 @@ func (h *Holder) recall(s stall.Topic, now time.Time) {
 	keep := func(_ *router.Record, seq uint64) uint64 { return h.moveToLedger(s.Name, seq, now) }
 	fronts := map[*queue]*spool.Queue{}
 	for _, old := range h.opts.Sink.Recall(s.Name, !h.spool.Exhausted(), keep) {
-		r, q := Record{Record: old.Record, Seq: old.Seq}, &t.queues[Lane(h.opts.Sink, old.Record, t.partitionCount)]
+		r, q := Record{Record: old.Record, Seq: old.Seq}, &t.queues[QueueIndex(h.opts.Sink, old.Record, t.partitionCount)]
 		if old.Refusal != nil {
 			r.Refusal = h.opts.Describe(old.Refusal)
 		}

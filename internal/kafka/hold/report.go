@@ -83,7 +83,7 @@ func (r *Report) Stalled() bool {
 // Holds is Holder.Holds at the time of the report.
 func (r *Report) Holds(rec *router.Record) bool {
 	t := r.Topics[rec.Topic]
-	return t.holding != nil && t.holding[Lane(r.sink, rec, t.partitionCount)]
+	return t.holding != nil && t.holding[QueueIndex(r.sink, rec, t.partitionCount)]
 }
 
 // HoldsSame reports whether Holds has the same results in both reports.
