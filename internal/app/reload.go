@@ -264,7 +264,8 @@ func (r *Runner) checkRules(ctx context.Context, cfg *config.Config) error {
 		return err
 	}
 
-	report, err := check.Run(ctx, cfg, r.flags)
+	flags := r.options()
+	report, err := check.Run(ctx, cfg, flags)
 	if err != nil {
 		return err
 	}
@@ -273,7 +274,7 @@ func (r *Runner) checkRules(ctx context.Context, cfg *config.Config) error {
 			problem.Do("reload when MySQL responds"))
 	}
 	// Without Kafka, the topics would be unchecked, and the rows in flight could be published under both sets of rules.
-	if r.flags.Sink == setup.SinkKafka && slices.ContainsFunc(report.Items, kafkaUnusable) {
+	if flags.Sink == setup.SinkKafka && slices.ContainsFunc(report.Items, kafkaUnusable) {
 		return problem.Wrap(errors.New("cannot compare the rules with the topics"),
 			problem.Do("reload when Kafka responds"))
 	}
@@ -282,7 +283,7 @@ func (r *Runner) checkRules(ctx context.Context, cfg *config.Config) error {
 	}
 
 	// A check that also fails with the running configuration is not the fault of the new rules, and must not block them.
-	running, err := check.Run(ctx, r.config(), r.flags)
+	running, err := check.Run(ctx, r.config(), flags)
 	if err != nil {
 		return err
 	}
