@@ -41,9 +41,9 @@ type HaltStatus struct {
 	PoisonReason string    `json:"poison_reason,omitempty"`
 	Message      string    `json:"message"` // what happened, and where
 	Since        time.Time `json:"since"`
-	GTID         string    `json:"gtid,omitempty"`
+	GTID         string    `json:"gtid,omitempty"` // empty if the row was read from its table
 	Table        string    `json:"table,omitempty"`
-	ID           string    `json:"id,omitempty"`
+	ID           string    `json:"id,omitempty"` // the row's id, and not a problem's; may be empty
 	Topic        string    `json:"topic,omitempty"`
 	Remedy       string    `json:"remedy,omitempty"`   // how to continue without dropping anything
 	Retrying     bool      `json:"retrying"`           // the halt clears by itself once the cause is gone

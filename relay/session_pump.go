@@ -67,7 +67,7 @@ type origin struct {
 	fromBinlog   bool      // it is a transaction, and not a batch or a polled row
 	countsAlone  bool      // the metric counts its rows as committed without a change of another table
 	rowsDone     int       // number of rows before the current one
-	// enqueued, if not nil, is called when the sink has taken a row, before any checkpoint can pass that row.
+	// onEnqueued, if not nil, is called when the sink has taken a row, before any checkpoint can pass that row.
 	onEnqueued func()
 }
 
