@@ -189,44 +189,28 @@ func (m *Member) Resume(ctx context.Context) (string, error) {
 
 // Skip ends the halt of the running relay; see relay.Relay.Skip.
 func (m *Member) Skip(ctx context.Context, position string, deadLetter bool) (string, error) {
-	return m.control(func(r Runner) (string, error) {
-		s, ok := r.(relay.Skipper)
-		if !ok {
-			return "", errors.ErrUnsupported
-		}
+	return controlAs(m, func(s relay.Skipper) (string, error) {
 		return s.Skip(ctx, position, deadLetter)
 	})
 }
 
 // Retry tries the halted row of the running relay again; see relay.Relay.Retry.
 func (m *Member) Retry(ctx context.Context, position string) (string, error) {
-	return m.control(func(r Runner) (string, error) {
-		retrier, ok := r.(relay.Retrier)
-		if !ok {
-			return "", errors.ErrUnsupported
-		}
+	return controlAs(m, func(retrier relay.Retrier) (string, error) {
 		return retrier.Retry(ctx, position)
 	})
 }
 
 // SkipTopic discards the rows that wait for a stalled topic; see relay.Relay.SkipTopic.
 func (m *Member) SkipTopic(ctx context.Context, topic string, deadLetter bool) (string, error) {
-	return m.control(func(r Runner) (string, error) {
-		s, ok := r.(relay.TopicSkipper)
-		if !ok {
-			return "", errors.ErrUnsupported
-		}
+	return controlAs(m, func(s relay.TopicSkipper) (string, error) {
 		return s.SkipTopic(ctx, topic, deadLetter)
 	})
 }
 
 // Dismiss removes a possible loss of the running relay; see relay.Relay.Dismiss.
 func (m *Member) Dismiss(ctx context.Context, id string) (string, error) {
-	return m.control(func(r Runner) (string, error) {
-		d, ok := r.(relay.Dismisser)
-		if !ok {
-			return "", errors.ErrUnsupported
-		}
+	return controlAs(m, func(d relay.Dismisser) (string, error) {
 		return d.Dismiss(ctx, id)
 	})
 }
@@ -240,4 +224,16 @@ func (m *Member) control(do func(Runner) (string, error)) (string, error) {
 		return "", errors.New("try again later: this source is restarting after an error: " + relay.Sentence(failure))
 	}
 	return do(r)
+}
+
+// controlAs is control for a request that needs the optional interface T. It returns errors.ErrUnsupported if the
+// running relay does not implement T.
+func controlAs[T any](m *Member, do func(T) (string, error)) (string, error) {
+	return m.control(func(r Runner) (string, error) {
+		capable, ok := r.(T)
+		if !ok {
+			return "", errors.ErrUnsupported
+		}
+		return do(capable)
+	})
 }
