@@ -51,7 +51,6 @@ const (
 type Reader struct {
 	o   Options
 	log *slog.Logger
-	ctx context.Context // of the Next that runs
 
 	at        *checkpoint.Snapshot // what the steps so far come to
 	tour      *binlog.Tour
@@ -157,7 +156,6 @@ func (r *Reader) Close() error {
 // heal, or with a lasting *binlog.ConnectError if every address gave one before the first connect. The step in which the progress has an end
 // (Step.Progress) is the last one. All calls share one ctx.
 func (r *Reader) Next(ctx context.Context) (*Step, error) {
-	r.ctx = ctx
 	for {
 		step, err := r.next(ctx)
 		if err == nil {
