@@ -12,6 +12,7 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/sqlname"
+	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/table/naming"
 )
 
@@ -113,11 +114,7 @@ func (t *table) only(fits func(*event.Column) bool) *event.Column {
 func isNamed(c *event.Column, names string) bool { return naming.Among(c.Name, names) }
 
 func names(columns []*event.Column) string {
-	var list []string
-	for _, c := range columns {
-		list = append(list, c.Name)
-	}
-	return strings.Join(list, ", ")
+	return quote.Join(columns, ", ", func(c *event.Column) string { return c.Name })
 }
 
 func isDocument(c *event.Column) bool { return c != nil && (c.IsJSON() || c.Type.IsCharacter()) }

@@ -13,17 +13,16 @@ import (
 
 	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/readback/outboxread"
+	"outbox-relay/internal/support/quote"
 )
 
 // This file looks again at rows that Recent.Pair has found, which it read from the table or from the binlog.
 
 // KeyCondition returns the SQL that selects a row, or "" if the table has no key.
 func (t *Table) KeyCondition(row *outboxread.Row) string {
-	var terms []string
-	for _, name := range t.Key {
-		terms = append(terms, sqlname.Quote(name)+" = "+literal(row, row.Column(name)))
-	}
-	return strings.Join(terms, " AND ")
+	return quote.Join(t.Key, " AND ", func(name string) string {
+		return sqlname.Quote(name) + " = " + literal(row, row.Column(name))
+	})
 }
 
 // Meeting returns those results of KeyCondition whose rows are in the table now, and meet a condition.

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"outbox-relay/internal/problem"
@@ -267,11 +266,7 @@ func shownBytes(b []byte) string {
 }
 
 func shownNames(headers []router.Header) string {
-	var names []string
-	for _, h := range headers {
-		names = append(names, shownBytes([]byte(h.Key)))
-	}
-	return strings.Join(names, ", ")
+	return quote.Join(headers, ", ", func(h router.Header) string { return shownBytes([]byte(h.Key)) })
 }
 
 func shownPlacement(rec *router.Record) string {

@@ -14,6 +14,7 @@ import (
 	"outbox-relay/binlog/value"
 	"outbox-relay/internal/cleanup"
 	"outbox-relay/internal/mysql/sqlname"
+	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/table/outbox"
 	"outbox-relay/router"
 )
@@ -315,7 +316,7 @@ func keyIn(key []string, rows []*row) string {
 	}
 
 	// A composite key uses OR, because some servers scan the whole table for (a, b) IN ((1, 2), ...).
-	return "(" + outbox.Join(rows, " OR ", func(r *row) string {
+	return "(" + quote.Join(rows, " OR ", func(r *row) string {
 		parts := make([]string, len(key))
 		for i, name := range key {
 			parts[i] = sqlname.Quote(name) + " = " + r.Key[i]

@@ -9,6 +9,7 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/sqlname"
+	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/table/outbox"
 )
 
@@ -34,7 +35,7 @@ func (t *Table) binlogCostText(ctx context.Context, c *mysqlconn.Conn) string {
 		return ""
 	}
 
-	sizes := outbox.Join(t.Stored, " + ", func(c *event.Column) string {
+	sizes := quote.Join(t.Stored, " + ", func(c *event.Column) string {
 		return "IFNULL(OCTET_LENGTH(" + sqlname.Quote(c.Name) + "), 0)"
 	})
 	newest := outbox.List(t.Key, func(c *event.Column) string { return sqlname.Quote(c.Name) + " DESC" })

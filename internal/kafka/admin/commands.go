@@ -201,11 +201,8 @@ func (c Commands) confluentACL(a ACL) string {
 	if c.IdentityPool != "" {
 		owner = "--principal " + quote.Shell("User:"+c.IdentityPool)
 	}
-	var operations []string
-	for _, operation := range a.Operations {
-		operations = append(operations, spell(operation))
-	}
-	command := "confluent kafka acl create --allow " + owner + " --operations " + strings.Join(operations, ",") +
+	operations := quote.Join(a.Operations, ",", spell)
+	command := "confluent kafka acl create --allow " + owner + " --operations " + operations +
 		" --" + spell(a.Resource)
 	if a.Name != "" {
 		command += " " + quote.Shell(a.Name)

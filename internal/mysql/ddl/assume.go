@@ -11,6 +11,7 @@ import (
 	"outbox-relay/binlog/value"
 	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/mysql/sqltoken"
+	"outbox-relay/internal/support/quote"
 )
 
 // Assumption is an operator's statement of the columns that a table had. Its text form is
@@ -91,11 +92,8 @@ func (a Assumption) String() string {
 	for _, c := range a.columns {
 		text := identifier(c.Name)
 		if len(c.Members) > 0 {
-			var members []string
-			for _, m := range c.Members {
-				members = append(members, `"`+memberEscapes.Replace(m)+`"`)
-			}
-			text += fmt.Sprintf(" %s(%s)", c.Type, strings.Join(members, ", "))
+			members := quote.Join(c.Members, ", ", func(m string) string { return `"` + memberEscapes.Replace(m) + `"` })
+			text += fmt.Sprintf(" %s(%s)", c.Type, members)
 		}
 		columns = append(columns, text+c.attributes())
 	}

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"outbox-relay/internal/support/quote"
 )
 
 // The audit reads each table in the order of its AUTO_INCREMENT column, and stores the greatest id as a cursor. But ids
@@ -125,21 +127,14 @@ func sortedRanges(a, b []idRange) []idRange {
 
 // rangesCondition returns an SQL condition that is true if column, a quoted name, is in one of the ranges.
 func rangesCondition(column string, ranges []idRange) string {
-	parts := make([]string, len(ranges))
-	for i, r := range ranges {
-		parts[i] = fmt.Sprintf("%s BETWEEN %d AND %d", column, r.from, r.to)
-	}
-	return "(" + strings.Join(parts, " OR ") + ")"
+	between := func(r idRange) string { return fmt.Sprintf("%s BETWEEN %d AND %d", column, r.from, r.to) }
+	return "(" + quote.Join(ranges, " OR ", between) + ")"
 }
 
 // formatRanges returns the form in which a checkpoint stores ranges: the first id of each, and the number of further
 // ids. For example, 3-4 and 6-6 become "3+1 6+0".
 func formatRanges(ranges []idRange) string {
-	parts := make([]string, len(ranges))
-	for i, r := range ranges {
-		parts[i] = fmt.Sprintf("%d+%d", r.from, r.to-r.from)
-	}
-	return strings.Join(parts, " ")
+	return quote.Join(ranges, " ", func(r idRange) string { return fmt.Sprintf("%d+%d", r.from, r.to-r.from) })
 }
 
 // parseRanges reverses formatRanges, and ignores malformed parts. It sets hasRow, because empty id gaps are never

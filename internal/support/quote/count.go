@@ -25,6 +25,15 @@ func Plural[N integer](n N, one, many string) string {
 	return many
 }
 
+// Join returns the text of each item, with a separator between them. It does not escape the texts.
+func Join[T any](items []T, separator string, text func(T) string) string {
+	parts := make([]string, len(items))
+	for i, item := range items {
+		parts[i] = text(item)
+	}
+	return strings.Join(parts, separator)
+}
+
 // List joins at most limit names and counts the rest, as in "a, b and 3 more". It does not escape the names.
 func List(names []string, limit int) string {
 	if len(names) <= limit {

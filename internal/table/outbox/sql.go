@@ -2,10 +2,10 @@ package outbox
 
 import (
 	"fmt"
-	"strings"
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/internal/mysql/sqlname"
+	"outbox-relay/internal/support/quote"
 )
 
 // Never is the condition that no row meets.
@@ -29,13 +29,4 @@ func Printed(c *event.Column) string {
 }
 
 // List returns the SQL for each item, separated by commas.
-func List[T any](items []T, sql func(T) string) string { return Join(items, ", ", sql) }
-
-// Join returns the SQL for each item, with a separator between them.
-func Join[T any](items []T, separator string, sql func(T) string) string {
-	parts := make([]string, len(items))
-	for i, item := range items {
-		parts[i] = sql(item)
-	}
-	return strings.Join(parts, separator)
-}
+func List[T any](items []T, sql func(T) string) string { return quote.Join(items, ", ", sql) }

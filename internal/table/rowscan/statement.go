@@ -11,6 +11,7 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/sqlname"
+	"outbox-relay/internal/support/quote"
 )
 
 // from is the FROM of all statements.
@@ -52,11 +53,8 @@ func (p *Plan) keyList() string {
 
 // order sorts by the key. The server sorts ENUM and SET by their numbers.
 func (p *Plan) order(direction string) string {
-	var out []string
-	for i := range p.key {
-		out = append(out, sqlname.Quote(p.key[i].Name)+direction)
-	}
-	return " ORDER BY " + strings.Join(out, ", ")
+	term := func(k keyColumn) string { return sqlname.Quote(k.Name) + direction }
+	return " ORDER BY " + quote.Join(p.key, ", ", term)
 }
 
 // lastKey returns the key of the table's last row, or nil if it is empty. The plan must have an index.
