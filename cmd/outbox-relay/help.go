@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -85,9 +86,7 @@ func teach(root *cobra.Command) {
 		if g.example != "" {
 			c.Example = g.example
 		}
-		if c.Long == "" {
-			c.Long = c.Short + "."
-		}
+		c.Long = cmp.Or(c.Long, c.Short+".")
 		text, codes, found := strings.Cut(g.touches, "\n\n")
 		c.Long += "\n\nIt " + text
 		if found {

@@ -1,6 +1,8 @@
 package httpd
 
 import (
+	"slices"
+
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/display"
 	"outbox-relay/internal/report"
@@ -36,12 +38,7 @@ func (p shownProblem) Tone() tone {
 }
 
 func (p shownProblem) HasCommand() bool {
-	for _, step := range p.Steps {
-		if step.Command != "" {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(p.Steps, func(step shownStep) bool { return step.Command != "" })
 }
 
 // Problems returns the first of the list. MoreProblems counts the rest.

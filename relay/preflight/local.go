@@ -1,6 +1,7 @@
 package preflight
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -61,10 +62,7 @@ var takeAlong = problem.Run(problem.Fix,
 
 func (p *plan) checkpoint(s *section) {
 	c, err := p.ReadCheckpoint()
-	place := p.CheckpointPlace
-	if place == "" {
-		place = p.CheckpointPath
-	}
+	place := cmp.Or(p.CheckpointPlace, p.CheckpointPath)
 	var fault *checkpoint.Error
 	switch {
 	case err == nil:

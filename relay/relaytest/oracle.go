@@ -1,6 +1,7 @@
 package relaytest
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"fmt"
@@ -42,7 +43,7 @@ func ReadOutbox(ctx context.Context, db *sql.DB, q OutboxQuery, v *Validator) (r
 	if q.Where != "" {
 		statement += " WHERE " + q.Where
 	}
-	statement += " ORDER BY " + firstOf(q.Order, "id")
+	statement += " ORDER BY " + cmp.Or(q.Order, "id")
 
 	// One connection, for the time zone that the relay's texts are in.
 	conn, err := db.Conn(ctx)
@@ -69,7 +70,7 @@ func ReadOutbox(ctx context.Context, db *sql.DB, q OutboxQuery, v *Validator) (r
 		if err := found.Scan(targets...); err != nil {
 			return rows, fmt.Errorf("reading row %d of %s: %w", rows+1, q.Table, err)
 		}
-		row.Topic = firstOf(q.TopicPrefix, "outbox.event.") + string(cells[0])
+		row.Topic = cmp.Or(q.TopicPrefix, "outbox.event.") + string(cells[0])
 		row.Key, row.Value = cells[1], cells[2]
 		for i, name := range headers {
 			row.Headers[i] = Header{Key: name, Value: cells[3+i]}
@@ -100,11 +101,4 @@ func (q OutboxQuery) headers(ctx context.Context, db *sql.DB) ([]string, error) 
 		headers = append(headers, "idempotency_key")
 	}
 	return append(headers, q.Headers...), found.Err()
-}
-
-func firstOf(a, b string) string {
-	if a != "" {
-		return a
-	}
-	return b
 }

@@ -2,6 +2,7 @@ package relaytest
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"hash/maphash"
@@ -142,9 +143,7 @@ type partitionState struct {
 
 // NewValidator makes a Validator.
 func NewValidator(o Options) *Validator {
-	if o.IDHeader == "" {
-		o.IDHeader = "id"
-	}
+	o.IDHeader = cmp.Or(o.IDHeader, "id")
 	if o.Examples <= 0 {
 		o.Examples = 5
 	}

@@ -2,6 +2,7 @@ package conn
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"encoding/binary"
@@ -204,9 +205,7 @@ func (o *Options) secure(ctx context.Context, conn *resettingConn, addr string) 
 		return c, nil
 	}
 	cfg = cfg.Clone()
-	if cfg.ServerName == "" {
-		cfg.ServerName = host
-	}
+	cfg.ServerName = cmp.Or(cfg.ServerName, host)
 	own := cfg.Certificates
 	c.tls = true
 	if len(own) > 0 {

@@ -1,6 +1,8 @@
 package outboxread
 
 import (
+	"slices"
+
 	"outbox-relay/internal/mysql/sqltoken"
 )
 
@@ -28,10 +30,5 @@ func ParseEquality(where string) (column, value string, ok bool) {
 }
 
 func isDigits(text []byte) bool {
-	for _, c := range text {
-		if c < '0' || c > '9' {
-			return false
-		}
-	}
-	return true
+	return !slices.ContainsFunc(text, func(c byte) bool { return c < '0' || c > '9' })
 }
