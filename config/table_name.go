@@ -22,8 +22,7 @@ func (n TableName) IsPattern() bool { return strings.Contains(n.Schema+n.Table, 
 // white space at their ends.
 func (n *TableName) UnmarshalText(text []byte) error {
 	schema, table, err := sqlname.Parse(string(text))
-	var bad *sqlname.Error
-	if errors.As(err, &bad) {
+	if bad, ok := errors.AsType[*sqlname.Error](err); ok {
 		return &valueError{bad.Message, bad.Hint}
 	}
 	if err == nil {

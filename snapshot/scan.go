@@ -239,8 +239,7 @@ func (r *Reader) again(why ...any) error {
 
 // refuse returns a halt if the configuration or the table causes err. Otherwise it adds the table's name.
 func (r *Reader) refuse(t *Table, err error) error {
-	var fault *Fault
-	if errors.As(t.asFault(err), &fault) {
+	if fault, ok := errors.AsType[*Fault](t.asFault(err)); ok {
 		return &binlog.SourceError{
 			Reason: binlog.ReasonSnapshot, Detail: "table " + fault.Table + " " + fault.What, Hint: fault.Advice,
 			Retry: true, // an ALTER TABLE can fix it

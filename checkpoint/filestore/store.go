@@ -276,8 +276,7 @@ func (s *Store) learn(c *checkpoint.Checkpoint, err error) {
 
 // failed returns err as a *checkpoint.Error for this file.
 func (s *Store) failed(op string, err error) error {
-	var known *checkpoint.Error
-	if errors.As(err, &known) {
+	if known, ok := errors.AsType[*checkpoint.Error](err); ok {
 		full := *known
 		full.Op, full.Path = op, s.path
 		return &full

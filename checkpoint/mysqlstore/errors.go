@@ -43,8 +43,7 @@ var errReadOnly = errors.New("is read-only")
 
 // code returns the server's error number, or 0 if err does not come from the server.
 func code(err error) uint16 {
-	var my *mysql.MySQLError
-	if errors.As(err, &my) {
+	if my, ok := errors.AsType[*mysql.MySQLError](err); ok {
 		return my.Number
 	}
 	return mysqlconn.Code(err) // during a backoff, the refusal may come from a go-mysql connection

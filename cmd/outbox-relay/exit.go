@@ -37,8 +37,7 @@ var errReported = errors.New("reported")
 // message returns what the user reads when a command fails. Only configuration errors and the commands that grant
 // ACLs take several lines, so that each command can be copied.
 func message(err error) string {
-	var faults *config.Faults
-	if errors.As(err, &faults) {
+	if errors.As(err, new(*config.Faults)) {
 		return err.Error()
 	}
 	text := relay.Sentence(err)

@@ -200,8 +200,7 @@ func mkdirCommand(dir string) string {
 
 // cause leaves out the name of the temporary file.
 func cause(err error) error {
-	var path *fs.PathError
-	if errors.As(err, &path) {
+	if path, ok := errors.AsType[*fs.PathError](err); ok {
 		return path.Err
 	}
 	return err

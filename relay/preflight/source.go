@@ -129,8 +129,7 @@ func (q *source) one(ctx context.Context, statement string) string {
 
 // fail adds the item for an error, with its remedy if it has one.
 func (q *source) fail(name string, err error) {
-	var halt *binlog.SourceError
-	if errors.As(err, &halt) {
+	if halt, ok := errors.AsType[*binlog.SourceError](err); ok {
 		q.add(Failed, name, "%s", halt.Detail).advise(problem.From("", err).Steps...)
 		return
 	}

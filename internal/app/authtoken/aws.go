@@ -78,8 +78,7 @@ func (a *AWS) sign(
 }
 
 func credentialsError(err error) error {
-	var process *processcreds.ProviderError
-	if errors.As(err, &process) { // its text can hold what the process printed
+	if errors.As(err, new(*processcreds.ProviderError)) { // its text can hold what the process printed
 		err = errors.New("the profile's credential_process failed")
 	}
 	return &Error{"the AWS credentials and aws.profile", err}

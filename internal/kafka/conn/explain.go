@@ -56,8 +56,7 @@ func (e *Error) Unwrap() error { return e.Err }
 // Explain makes the error of a connection that did not come about, or that ended before anything was answered on it.
 // The link is nil where there was none. An Error stays as it is.
 func (o *Options) Explain(l *Link, addr string, err error) *Error {
-	var known *Error
-	if errors.As(err, &known) {
+	if known, ok := errors.AsType[*Error](err); ok {
 		return known
 	}
 	if l == nil {

@@ -235,8 +235,7 @@ func (c *Coordinator) init(ctx context.Context, op string, as Producer, before r
 		return resp.Err, nil
 	})
 	if err != nil {
-		var e *Error
-		if errors.As(err, &e) && e.kind == lost {
+		if e, ok := errors.AsType[*Error](err); ok && e.kind == lost {
 			e.kind = fenced // whoever asks for an epoch with an older one than the id has
 		}
 		return noProducer, err
