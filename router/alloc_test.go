@@ -164,3 +164,21 @@ func TestLargeValueIsCopiedOnce(t *testing.T) {
 		t.Errorf("%d bytes are kept of a released large record", kept)
 	}
 }
+
+// The relay looks for loaded dumps and reused ids after it has released a row's record.
+func TestAReleasedLargeRecordStillNamesItsRow(t *testing.T) {
+	t.Parallel()
+	for _, size := range []int{10, 4 << 20} {
+		r, b := prepare(t, table(varchar("id"), varchar("k"), varchar("v")), none(nil))
+		row, rec := []event.Cell{text("42"), text("key"), raw(make([]byte, size))}, new(router.Record)
+		if _, err := r.Route(b, row, meta, 0, rec); err != nil {
+			t.Fatal(err)
+		}
+		name := rec.Table
+
+		rec.Release()
+		if name == "" || rec.Table != name || string(rec.ID) != "42" {
+			t.Errorf("a released record of %d bytes names row %q of table %q, want 42 of %q", size, rec.ID, rec.Table, name)
+		}
+	}
+}

@@ -1,5 +1,7 @@
 package router
 
+import "bytes"
+
 // Record is what one outbox row becomes. The zero value is ready for [Router.Route].
 //
 // A Record owns its buffers, and shares no memory with the row. Its byte slices and Headers are valid only until
@@ -106,11 +108,11 @@ func emptied(buf []byte) []byte {
 	return buf[:0]
 }
 
-// Release frees the buffers of a large record, which would otherwise be kept until the next Route. The Record's
-// contents must not be used afterwards.
+// Release frees the buffers of a large record, which would otherwise be kept until the next Route. As an exception to
+// the Record's contract, Table and ID stay valid.
 func (rec *Record) Release() {
 	if max(cap(rec.buf), cap(rec.value), cap(rec.scratch)) > maxKeptBuffer {
-		*rec = Record{}
+		*rec = Record{Table: rec.Table, ID: bytes.Clone(rec.ID)} // the original ID would keep the large buffer alive
 	}
 }
 
