@@ -207,8 +207,8 @@ func (b *Backlog) measureTable(ctx context.Context, name binlog.TableName, m *ta
 
 	l.index = l.backlogIndex()
 	counted := map[*prometheus.Desc]struct{ condition, among string }{
-		pendingDesc: {"TRUE", l.isUnpublished()}, failedDesc: {l.Failed(), l.MayHaveFailed()},
-		unknownDesc: {"TRUE", l.isUnknown()},
+		pendingDesc: {"TRUE", l.unpublishedSQL()}, failedDesc: {l.Failed(), l.MayHaveFailed()},
+		unknownDesc: {"TRUE", l.unknownSQL()},
 	}
 	// With a delayed delete, published rows stay pending until their delay is over, so their count is no backlog.
 	if l.Policy.Delay > 0 {

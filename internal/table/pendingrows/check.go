@@ -106,7 +106,7 @@ func (l *layout) checkPolling(ctx context.Context, o *Options, c *conn) (finding
 
 	if f := l.indexWarning(); f != nil {
 		findings = append(findings, *f)
-	} else if n, err := l.count(ctx, c, "TRUE", l.isUnpublished()); err != nil {
+	} else if n, err := l.count(ctx, c, "TRUE", l.unpublishedSQL()); err != nil {
 		return nil, err
 	} else if n < countLimit {
 		add(checks.OK, "backlog", fmt.Sprintf("%s will be published", quote.Count(n, "pending row")), "")

@@ -70,7 +70,7 @@ func (p *Poller) claim(ctx context.Context, t *table) (rows []Row, err error) {
 	case len(ids) > 1: // without SKIP LOCKED, only claims of single rows can show which row is locked
 		t.batchSize = 1
 	default: // this single row is the locked one
-		t.cutQueue(ids, nil)
+		t.shortenQueue(ids, nil)
 	}
 	return nil, nil
 }
@@ -82,7 +82,7 @@ func (p *Poller) lockAndLease(ctx context.Context, t *table, ids []rowscan.RowID
 	// The scan took no locks, so its conditions are tested again. The rows are found by primary key under READ COMMITTED,
 	// which takes no gap locks and so does not block the application's inserts.
 	q := rowscan.Query{
-		Conditions: []string{l.isUnpublished(), fmt.Sprintf("%s = %c", l.availabilitySQL(p.token), due)},
+		Conditions: []string{l.unpublishedSQL(), fmt.Sprintf("%s = %c", l.availabilitySQL(p.token), due)},
 		Lock:       "FOR UPDATE",
 	}
 	if c.skipLocked {
@@ -97,7 +97,7 @@ func (p *Poller) lockAndLease(ctx context.Context, t *table, ids []rowscan.RowID
 	}
 
 	// A missing row is locked, leased, delayed or gone. The rows after it may have its key, and must not overtake it.
-	if t.cutQueue(ids, rows) {
+	if t.shortenQueue(ids, rows) {
 		return nil, errRetryClaim
 	}
 

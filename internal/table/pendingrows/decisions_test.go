@@ -24,7 +24,7 @@ import (
 // testKeys are the record keys by their characters.
 var testKeys = map[byte]recordKey{
 	'a': firstHash, 'b': firstHash + 1,
-	'-': nullKey, '?': unknownKey, 'x': ignoredRow, 's': firstAvoided,
+	'-': nullKey, '?': unknownKey, 'x': ignoredRow, 's': firstStalled,
 }
 
 func keyNames[V any](keys map[recordKey]V) string {
@@ -114,7 +114,7 @@ func TestWhichRowsAScanQueues(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			s := scanner{table: offlineTable("outbox"), keys: &keyFinder{avoidedTopics: []string{"stalled"}}}
+			s := scanner{table: offlineTable("outbox"), keys: &keyFinder{stalledTopics: []string{"stalled"}}}
 			s.stillDraining, s.disowned = keySet(c.awaiting), keySet(c.disowned)
 			s.aside = map[rowscan.RowID]*Claim{}
 			for _, claim := range claimOffline(offlineWriter(), s.table, c.aside) {
@@ -123,13 +123,13 @@ func TestWhichRowsAScanQueues(t *testing.T) {
 
 			s.reset()
 			for row := range strings.FieldsSeq(c.rows) {
-				s.queueOrHold(&scannedRow{id: rowscan.RowID(row[:1]), key: testKeys[row[1]], availability: suffixes[row[2:]]})
+				s.queueOrHoldBack(&scannedRow{id: rowscan.RowID(row[:1]), key: testKeys[row[1]], availability: suffixes[row[2:]]})
 			}
 
 			expect(t, "queue", idText(s.queue), c.queue)
 			expect(t, "blocker", string(s.blocker), c.blocker)
-			expect(t, "held rows", s.held, c.held)
-			expect(t, "rows of the stalled topic", s.avoided["stalled"], c.stalled)
+			expect(t, "held rows", s.heldBack, c.held)
+			expect(t, "rows of the stalled topic", s.stalledRows["stalled"], c.stalled)
 			expect(t, "rows wait for a disowned claim", s.awaitsDisowned, c.waits)
 		})
 	}
@@ -146,10 +146,10 @@ func TestEveryScanStartsAtTheFirstRow(t *testing.T) {
 
 	// A scan that starts over must not keep anything from its first attempt either.
 	s.lastSortKey = []byte("[2]")
-	s.queueOrHold(&scannedRow{id: "1", key: testKeys['a'], availability: delayed})
-	s.queueOrHold(&scannedRow{id: "2", key: testKeys['b'], availability: due})
+	s.queueOrHoldBack(&scannedRow{id: "1", key: testKeys['a'], availability: delayed})
+	s.queueOrHoldBack(&scannedRow{id: "2", key: testKeys['b'], availability: due})
 	s.reset()
-	s.queueOrHold(&scannedRow{id: "1", key: testKeys['a'], availability: due})
+	s.queueOrHoldBack(&scannedRow{id: "1", key: testKeys['a'], availability: due})
 	expect(t, "start of the second attempt", string(s.lastSortKey), "")
 	expect(t, "queue", idText(s.queue), "1")
 }
@@ -172,8 +172,8 @@ func TestTheQueueEndsBeforeARowThatCouldNotBeClaimed(t *testing.T) {
 				obtained = append(obtained, Row{Claim: claim})
 			}
 
-			expect(t, "result", polled.cutQueue(polled.queue[:3], obtained), c.contended != "")
-			expect(t, "cut", polled.queueCut, c.contended != "")
+			expect(t, "result", polled.shortenQueue(polled.queue[:3], obtained), c.contended != "")
+			expect(t, "cut", polled.queueShortened, c.contended != "")
 			expect(t, "queue", idText(polled.queue), c.queue)
 			expect(t, "contended rows", idText(slices.Sorted(maps.Keys(polled.contended))), c.contended)
 		})
@@ -189,7 +189,7 @@ func TestWhenATableIsCaughtUp(t *testing.T) {
 		passed, caughtUp, scansAtOnce bool
 	}{
 		"every row was claimed":         {passed: true, caughtUp: true},
-		"delayed rows are left":         {scan: scanResult{held: 2}, passed: true, caughtUp: true},
+		"delayed rows are left":         {scan: scanResult{heldBack: 2}, passed: true, caughtUp: true},
 		"the scan stopped early":        {scan: scanResult{hasMore: true}},
 		"another worker has a row":      {scan: scanResult{blocker: "1"}, passed: true},
 		"rows wait for disowned claims": {scan: scanResult{awaitsDisowned: true}, passed: true},
@@ -203,7 +203,7 @@ func TestWhenATableIsCaughtUp(t *testing.T) {
 			c.scan.started = polled.caughtUpAt.Add(time.Second)
 			polled.startQueue(c.scan, time.Second)
 			for i := range c.contended {
-				polled.cutQueue(idList(fmt.Sprint(i)), nil)
+				polled.shortenQueue(idList(fmt.Sprint(i)), nil)
 			}
 
 			polled.finishQueue()
@@ -408,7 +408,7 @@ func TestAvoidingATopicDiscardsTheQueues(t *testing.T) {
 	polled.queue, polled.caughtUp = idList("2 3"), true
 	p := &Poller{writer: offlineWriter(), tables: []*table{polled}, keys: &keyFinder{capacity: 1}}
 	p.keys.expireCache()
-	p.keys.remember(polled, &scannedRow{id: "1", key: firstAvoided})
+	p.keys.remember(polled, &scannedRow{id: "1", key: firstStalled})
 
 	p.Avoid(nil)
 	p.keys.expireCache()

@@ -47,7 +47,7 @@ func (p *Poller) handlePollError(ctx context.Context, t *table, err error, fresh
 
 	err = p.opts.Grants.Advise(p.conn.Conn, err, t.name)
 	t.queue = nil
-	t.vacant = !transient && !unreadable && p.isVacant(ctx, t)
+	t.failsWhileEmpty = !transient && !unreadable && p.isEmptyPatternMatch(ctx, t)
 	t.halt = nil
 	if !transient { // a halt stops every table, so the GRANT statements in its advice cover them all
 		t.halt = haltAt(t.name, p.opts.Grants.Advise(p.conn.Conn, err, p.namesStartingWith(t)...))
@@ -56,7 +56,7 @@ func (p *Poller) handlePollError(ctx context.Context, t *table, err error, fresh
 	p.turn++
 	isNew := p.failingPolls.Failed(t.name, fmt.Errorf("table %s: %w", t.name, err))
 	switch othersWork := p.failingPolls.Len() < len(p.tables); {
-	case othersWork, t.vacant:
+	case othersWork, t.failsWhileEmpty:
 	case transient:
 		return fmt.Errorf("polling %s: %w", t.name, err)
 	default:
@@ -84,9 +84,9 @@ func (p *Poller) namesStartingWith(t *table) []binlog.TableName {
 	return names
 }
 
-// isVacant reports whether a table is empty and is matched only by a pattern. That is normal for a new tenant's table
+// isEmptyPatternMatch reports whether a table is empty and is matched only by a pattern. That is normal for a new tenant's table
 // between two of its migrations, and no reason to halt.
-func (p *Poller) isVacant(ctx context.Context, t *table) bool {
+func (p *Poller) isEmptyPatternMatch(ctx context.Context, t *table) bool {
 	if slices.ContainsFunc(p.opts.Marking, func(r outbox.Rule) bool { return r.Table == t.name }) {
 		return false
 	}
@@ -120,7 +120,7 @@ func (p *Poller) failingTables() (tables []*table) {
 		return nil
 	}
 	for _, t := range p.tables {
-		if !t.vacant && p.isFailing(t) {
+		if !t.failsWhileEmpty && p.isFailing(t) {
 			tables = append(tables, t)
 		}
 	}

@@ -24,26 +24,26 @@ const (
 
 // health is what a Poller reports about itself. It is safe for concurrent use.
 type health struct {
-	polls prometheus.Counter
-	held  prometheus.Gauge
+	polls    prometheus.Counter
+	heldBack prometheus.Gauge
 
 	// mu guards the fields below.
-	mu         sync.Mutex
-	reader     binlog.Status  // the state of the polling goroutine
-	avoided    map[string]int // see Poller.Avoided
-	writeErr   error          // the error of the last attempt to mark rows, or nil
-	writeSince time.Time      // when the current series of failed marks began
+	mu          sync.Mutex
+	reader      binlog.Status  // the state of the polling goroutine
+	stalledRows map[string]int // see Poller.Avoided
+	writeErr    error          // the error of the last attempt to mark rows, or nil
+	writeSince  time.Time      // when the current series of failed marks began
 }
 
 func newHealth(reg prometheus.Registerer) *health {
 	f := promauto.With(reg)
 	return &health{
-		avoided: map[string]int{},
-		reader:  binlog.Status{Since: time.Now()},
+		stalledRows: map[string]int{},
+		reader:      binlog.Status{Since: time.Now()},
 		polls: f.NewCounter(prometheus.CounterOpts{
 			Name: "outbox_relay_polls_total", Help: "Searches of a table for pending rows.",
 		}),
-		held: f.NewGauge(prometheus.GaugeOpts{
+		heldBack: f.NewGauge(prometheus.GaugeOpts{
 			Name: "outbox_relay_held_rows",
 			Help: "Pending rows that are delayed or claimed elsewhere, or that follow such a row of their key.",
 		}),
@@ -81,13 +81,13 @@ func (h *health) recordPoll(tables []*table, troubles []problem.Problem, serverW
 	s.FailingSince = time.Time{}
 	s.Stale = ""
 	s.Problems = troubles
-	clear(h.avoided)
+	clear(h.stalledRows)
 
 	for _, t := range tables {
-		for topic, n := range t.avoided {
-			h.avoided[topic] += n
+		for topic, n := range t.stalledRows {
+			h.stalledRows[topic] += n
 		}
-		s.Stale, held = cmp.Or(s.Stale, t.blockedReason()), held+t.held
+		s.Stale, held = cmp.Or(s.Stale, t.blockedReason()), held+t.heldBack
 		for _, warning := range [...]*problem.Problem{t.unknownRows, t.indexProblem} {
 			if warning != nil && len(s.Problems) < maxWarnings {
 				s.Problems = append(s.Problems, *warning)
@@ -108,7 +108,7 @@ func (h *health) recordPoll(tables []*table, troubles []problem.Problem, serverW
 	}
 
 	s.Warnings = problem.Lines(s.Problems)
-	h.held.Set(float64(held))
+	h.heldBack.Set(float64(held))
 }
 
 // recordMark records the result of an attempt to mark rows. err is nil after a success.

@@ -20,8 +20,8 @@ const (
 	unknownKey   recordKey = iota // the key has not been looked up, or the row is gone
 	ignoredRow                    // the rules ignore the row
 	nullKey                       // the record has no key, and so no order to keep
-	firstAvoided                  // the row waits for a stalled topic; each such topic has its own value
-	firstHash    = firstAvoided + 1000
+	firstStalled                  // the row waits for a stalled topic; each such topic has its own value
+	firstHash    = firstStalled + 1000
 )
 
 const (
@@ -44,8 +44,8 @@ type keyFinder struct {
 	expires time.Time            // when the whole cache is discarded
 	record  router.Record        // reused by keyOf
 
-	avoid         func(*router.Record) bool // see Poller.Avoid; may be nil
-	avoidedTopics []string                  // the topic at index i has the recordKey firstAvoided+i
+	isStalled     func(*router.Record) bool // see Poller.Avoid; may be nil
+	stalledTopics []string                  // the topic at index i has the recordKey firstStalled+i
 }
 
 func newKeyFinder(o *Options) (*keyFinder, error) {
@@ -72,7 +72,7 @@ func (f *keyFinder) sameKeys(ctx context.Context, c *conn, t *table, rows map[re
 	for ids := range slices.Chunk(slices.Collect(maps.Values(rows)), batchRows) {
 		q := rowscan.Query{RowLimit: f.rowLimit}
 		err := t.layout.read(ctx, c, ids, q, func(id rowscan.RowID, row *binlog.Row, _ *rowscan.Rows) {
-			if rows[f.keyOf(t.binding, row, f.avoid)] == id {
+			if rows[f.keyOf(t.binding, row, f.isStalled)] == id {
 				same++
 			}
 		})
@@ -117,13 +117,13 @@ func (f *keyFinder) fillKeys(ctx context.Context, c *conn, t *table, rows []scan
 	q := rowscan.Query{RowLimit: f.rowLimit}
 	return t.layout.read(ctx, c, ids, q, func(id rowscan.RowID, row *binlog.Row, _ *rowscan.Rows) {
 		if entry := wanted[id]; entry != nil {
-			entry.key = f.keyOf(t.binding, row, f.avoid)
+			entry.key = f.keyOf(t.binding, row, f.isStalled)
 		}
 	})
 }
 
-// keyOf routes a row and returns its key. If avoid is nil, a row of a stalled topic gets its ordinary key.
-func (f *keyFinder) keyOf(b *router.Binding, row *binlog.Row, avoid func(*router.Record) bool) recordKey {
+// keyOf routes a row and returns its key. If isStalled is nil, a row of a stalled topic gets its ordinary key.
+func (f *keyFinder) keyOf(b *router.Binding, row *binlog.Row, isStalled func(*router.Record) bool) recordKey {
 	rec := &f.record
 	defer rec.Release()
 
@@ -132,8 +132,8 @@ func (f *keyFinder) keyOf(b *router.Binding, row *binlog.Row, avoid func(*router
 	switch {
 	case outcome == router.Ignored:
 		return ignoredRow
-	case avoid != nil && avoid(rec):
-		return f.avoidedKey(rec.Topic)
+	case isStalled != nil && isStalled(rec):
+		return f.stalledKey(rec.Topic)
 	case rec.OrderingKey() == nil:
 		return nullKey
 	}

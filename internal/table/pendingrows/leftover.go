@@ -48,7 +48,7 @@ func (o *Options) leftovers(ctx context.Context, c *conn, l *layout, age time.Du
 			return 0
 		}
 	}
-	n, _ := l.count(ctx, c, notIgnored(l.settings, l.byID.Layout().Columns), l.isUnpublished())
+	n, _ := l.count(ctx, c, notIgnored(l.settings, l.byID.Layout().Columns), l.unpublishedSQL())
 	return n
 }
 
@@ -121,7 +121,7 @@ func (o *Options) firstPendingOf(ctx context.Context, c *conn, l *layout) (rows 
 	}
 
 	// Without an index, one query could run for too long, so the table is searched in chunks.
-	pending := l.filtered(l.isUnpublished(), "("+notIgnored(l.settings, l.byID.Layout().Columns)+")")
+	pending := l.filtered(l.unpublishedSQL(), "("+notIgnored(l.settings, l.byID.Layout().Columns)+")")
 	err = rowscan.Search(ctx, c.Conn, l.Described, pending, nil, func(from string) (err error) {
 		rows = nil
 		statement := fmt.Sprintf("SELECT %s%s LIMIT %d", strings.Join(l.byID.KeyExpressions(), ", "), from, maxRouted)

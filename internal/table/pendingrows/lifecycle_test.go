@@ -287,7 +287,7 @@ func TestPaddedAndOddKeysArePolled(t *testing.T) {
 func TestUnreadableRowIsNotCaughtUp(t *testing.T) {
 	t.Parallel()
 	s := scanner{table: newTable(binlog.TableName{})}
-	s.queueOrHold(&scannedRow{id: "7", availability: due, key: unknownKey})
+	s.queueOrHoldBack(&scannedRow{id: "7", availability: due, key: unknownKey})
 	s.table.startQueue(s.scanResult, time.Second)
 	if s.table.finishQueue(); s.table.caughtUp {
 		t.Error("a listed row was not read, and the table counts as caught up")

@@ -65,7 +65,7 @@ func (l *layout) selectVersions(ctx context.Context, c *conn, expression, where 
 
 // unpublishedAmong returns a condition that selects those of the given rows that are neither published nor failed.
 func (l *layout) unpublishedAmong(ids []rowscan.RowID) string {
-	return l.byID.Among(ids) + " AND " + l.isUnpublished()
+	return l.byID.Among(ids) + " AND " + l.unpublishedSQL()
 }
 
 // lockUnpublished locks those of the given rows that are unpublished, and returns their versions.
@@ -77,7 +77,7 @@ func (l *layout) lockUnpublished(ctx context.Context, c *conn, ids []rowscan.Row
 // because a trigger may have changed any column.
 func (l *layout) writeLease(ctx context.Context, c *conn, ids []rowscan.RowID, set string) (versions, error) {
 	among := l.byID.Among(ids)
-	if err := c.Exec(ctx, l.update(among, set)); err != nil {
+	if err := c.Exec(ctx, l.updateSQL(among, set)); err != nil {
 		return nil, err
 	}
 	return l.selectVersions(ctx, c, l.checksumSQL(), among)
@@ -109,9 +109,9 @@ func (l *layout) markOrDelete(ctx context.Context, c *conn, ids []rowscan.RowID,
 			return err
 		}
 	case o.failure != "":
-		statements = []string{l.markFailed(among, o.failure)}
+		statements = []string{l.markFailedSQL(among, o.failure)}
 	default:
-		statements = []string{l.update(among, append(l.setUnleased(), l.SetPublished())...)}
+		statements = []string{l.updateSQL(among, append(l.setUnleased(), l.SetPublished())...)}
 	}
 
 	n, err := c.Write(ctx, statements...)

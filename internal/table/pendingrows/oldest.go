@@ -63,7 +63,7 @@ func (l *layout) firstDue(ctx context.Context, c *conn, limit int) (rows []dueRo
 	}
 
 	selected := slices.Concat(ages, l.byID.KeyExpressions())
-	err = c.eachRow(ctx, l.firstUnpublished(selected, conditions, limit), func(values [][]byte) error {
+	err = c.eachRow(ctx, l.firstUnpublishedSQL(selected, conditions, limit), func(values [][]byte) error {
 		values = values[len(values)-len(selected):] // skip the sort key
 		id, err := l.byID.IDOf(values[len(ages):])
 		rows = append(rows, dueRow{id: id, age: leastAge(values[:len(ages)])})

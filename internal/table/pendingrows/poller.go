@@ -147,7 +147,7 @@ func (p *Poller) tryNext(ctx context.Context) ([]Row, error) {
 			continue
 		}
 
-		t.failedDefinition, t.halt, t.vacant = nil, nil, false
+		t.failedDefinition, t.halt, t.failsWhileEmpty = nil, nil, false
 		if p.failingPolls.Recovered(t.name) {
 			p.opts.Logger.Info("polling a table again", "table", t.name.String())
 		}
@@ -419,7 +419,7 @@ func (p *Poller) CaughtUp() (at time.Time, once bool) {
 			continue
 		}
 		once = once && t.caughtUp
-		if claimed := cmp.Or(t.avoidedSince, t.caughtUpAt); claimed.Before(at) {
+		if claimed := cmp.Or(t.stalledSince, t.caughtUpAt); claimed.Before(at) {
 			at = claimed
 		}
 	}
@@ -440,14 +440,14 @@ func (p *Poller) Finish(ctx context.Context) (bool, error) {
 		return false, err
 	}
 	draining := slices.ContainsFunc(p.tables, func(t *table) bool { return len(p.drainingKeys(t)) > 0 })
-	return !draining && p.keys.avoid == nil, err
+	return !draining && p.keys.isStalled == nil, err
 }
 
 // Held returns the number of rows that the last scans held back. A row that has become due still counts until its table
 // has caught up again, because it may not have been claimed yet.
 func (p *Poller) Held() (n int) {
 	for _, t := range p.tables {
-		n += max(t.held, t.heldAtCatchUp)
+		n += max(t.heldBack, t.heldBackAtCatchUp)
 	}
 	return n
 }

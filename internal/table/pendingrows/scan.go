@@ -31,13 +31,13 @@ type scanResult struct {
 	queue          []rowscan.RowID // the rows that may be published, in this order
 	lastSortKey    json.RawMessage // the sort key of the last row that was listed
 	hasMore        bool            // there may be rows after lastSortKey
-	held           int             // the rows that are not available, or follow such a row of their key
+	heldBack       int             // the rows that are not available, or follow such a row of their key
 	blocker        rowscan.RowID   // the first row that another worker holds, or that could not be read
 	tooManyBlocked bool            // the scan ended early, because it had no memory for more blocked keys
 	awaitsDisowned bool            // some rows wait for disowned claims; see writer.disownAside
 
 	stillDraining map[recordKey]bool // the keys that wait for their rows in flight; see writer.republish
-	avoided       map[string]int     // the number of due rows of each stalled topic
+	stalledRows   map[string]int     // the number of due rows of each stalled topic
 }
 
 // scanner carries out one scan. It keeps the order of each record key by blocking the key at its first row that cannot
@@ -54,7 +54,7 @@ type scanner struct {
 	blocked        map[recordKey]struct{}      // the keys whose later rows must be held back
 	aside          map[rowscan.RowID]*Claim    // see writer.asideClaims
 	disowned       map[recordKey]bool          // the keys of the disowned claims
-	avoidedSamples map[recordKey]rowscan.RowID // the first row of each stalled topic
+	stalledSamples map[recordKey]rowscan.RowID // the first row of each stalled topic
 }
 
 // run scans the table. It scans a second time if the first waiting row of a stalled topic has been corrected or
@@ -65,7 +65,7 @@ func (s *scanner) run(ctx context.Context) (scanResult, error) {
 		return s.scanResult, err
 	}
 
-	same, err := s.keys.sameKeys(ctx, s.conn, s.table, s.avoidedSamples)
+	same, err := s.keys.sameKeys(ctx, s.conn, s.table, s.stalledSamples)
 	if err == nil && !same {
 		s.keys.invalidateCache()
 		err = s.scanPages(ctx)
@@ -97,10 +97,10 @@ func (s *scanner) scanPages(ctx context.Context) error {
 func (s *scanner) reset() {
 	s.scanResult = scanResult{
 		started: time.Now(), lastSortKey: slices.Clone(s.table.printedUpTo), hasMore: true,
-		stillDraining: s.stillDraining, avoided: map[string]int{},
+		stillDraining: s.stillDraining, stalledRows: map[string]int{},
 	}
 	s.blocked = map[recordKey]struct{}{}
-	s.avoidedSamples = map[recordKey]rowscan.RowID{}
+	s.stalledSamples = map[recordKey]rowscan.RowID{}
 	for key := range s.stillDraining {
 		s.blocked[key] = struct{}{}
 	}
@@ -115,7 +115,7 @@ func (s *scanner) scanPage(ctx context.Context) error {
 
 	for rows := range slices.Chunk(all, batchRows) {
 		// Finding a row's key means reading and routing the row. Usually nothing can hold a row back, and no key is needed.
-		needsKeys := len(s.blocked)+len(s.aside) > 0 || s.table.layout.settings.Ignores || s.keys.avoid != nil
+		needsKeys := len(s.blocked)+len(s.aside) > 0 || s.table.layout.settings.Ignores || s.keys.isStalled != nil
 		if !needsKeys && !slices.ContainsFunc(rows, func(row scannedRow) bool { return row.availability != due }) {
 			for _, row := range rows {
 				s.queue = append(s.queue, row.id)
@@ -131,14 +131,14 @@ func (s *scanner) scanPage(ctx context.Context) error {
 			return err
 		}
 		for i := range rows {
-			s.queueOrHold(&rows[i])
+			s.queueOrHoldBack(&rows[i])
 		}
 	}
 	return nil
 }
 
-// queueOrHold decides whether a row may be published. It must be called for the rows in their order.
-func (s *scanner) queueOrHold(row *scannedRow) {
+// queueOrHoldBack decides whether a row may be published. It must be called for the rows in their order.
+func (s *scanner) queueOrHoldBack(row *scannedRow) {
 	aside := s.aside[row.id]
 	switch _, blocked := s.blocked[row.key]; {
 	case row.key == unknownKey:
@@ -147,10 +147,10 @@ func (s *scanner) queueOrHold(row *scannedRow) {
 		s.blocker = cmp.Or(s.blocker, row.id)
 		return
 	case row.key == ignoredRow: // it stays pending, and holds nothing back
-	case row.key >= firstAvoided && row.key < firstHash: // its topic is stalled
-		s.avoidedSamples[row.key] = cmp.Or(s.avoidedSamples[row.key], row.id)
+	case row.key >= firstStalled && row.key < firstHash: // its topic is stalled
+		s.stalledSamples[row.key] = cmp.Or(s.stalledSamples[row.key], row.id)
 		if row.availability == due && aside == nil {
-			s.avoided[s.keys.avoidedTopics[row.key-firstAvoided]]++
+			s.stalledRows[s.keys.stalledTopics[row.key-firstStalled]]++
 		}
 	case aside != nil && aside.key == row.key: // it is already claimed; with another key, it would be claimed again
 	case s.disowned[row.key]:
@@ -159,7 +159,7 @@ func (s *scanner) queueOrHold(row *scannedRow) {
 		s.queue = append(s.queue, row.id)
 		return
 	default: // the row is not available, or an earlier row has blocked its key
-		s.held++
+		s.heldBack++
 		if row.key != nullKey {
 			s.blocked[row.key] = struct{}{}
 		}
@@ -188,7 +188,7 @@ func (s *scanner) listPage(ctx context.Context) (rows []scannedRow, err error) {
 
 	// Claimed rows are still unpublished, so the query returns them too, and the limit must allow for them.
 	limit, room := s.wantRows+len(t.claimed), s.wantRows*idBytes
-	err = s.conn.eachRow(ctx, l.firstUnpublished(values, after, limit), func(values [][]byte) error {
+	err = s.conn.eachRow(ctx, l.firstUnpublishedSQL(values, after, limit), func(values [][]byte) error {
 		limit--
 		if room <= 0 {
 			// The page is full, but the rest of the result must be read for the connection to stay usable.

@@ -18,7 +18,7 @@ import (
 // Avoid makes scans leave a row pending if match returns true for its record. It replaces the previous function, and
 // nil avoids no row. match must give the same result for all records of a key.
 func (p *Poller) Avoid(match func(*router.Record) bool) {
-	p.keys.avoid, p.keys.avoidedTopics = match, nil
+	p.keys.isStalled, p.keys.stalledTopics = match, nil
 	p.keys.invalidateCache()
 
 	// The old queues may lack rows that were avoided until now, and their later rows would overtake those.
@@ -34,17 +34,17 @@ func (p *Poller) Avoid(match func(*router.Record) bool) {
 func (p *Poller) Avoided() map[string]int {
 	p.health.mu.Lock()
 	defer p.health.mu.Unlock()
-	return maps.Clone(p.health.avoided)
+	return maps.Clone(p.health.stalledRows)
 }
 
-// avoidedKey returns the recordKey for the rows of a stalled topic. If the reserved values run out, the remaining
+// stalledKey returns the recordKey for the rows of a stalled topic. If the reserved values run out, the remaining
 // topics share the last one.
-func (f *keyFinder) avoidedKey(topic string) recordKey {
-	i := slices.Index(f.avoidedTopics, topic)
+func (f *keyFinder) stalledKey(topic string) recordKey {
+	i := slices.Index(f.stalledTopics, topic)
 	if i < 0 {
-		i, f.avoidedTopics = len(f.avoidedTopics), append(f.avoidedTopics, topic)
+		i, f.stalledTopics = len(f.stalledTopics), append(f.stalledTopics, topic)
 	}
-	return min(firstAvoided+recordKey(i), firstHash-1)
+	return min(firstStalled+recordKey(i), firstHash-1)
 }
 
 // SetAside reports that a claimed row waits for a stalled topic. The row stays in flight, but stops counting toward
@@ -121,7 +121,7 @@ func (w *writer) Settled(ctx context.Context) error { return w.awaitInFlight(ctx
 
 // Passed reports whether each table has been scanned to its end, even if rows were locked or held back.
 func (p *Poller) Passed() bool {
-	return !slices.ContainsFunc(p.tables, func(t *table) bool { return !t.reachedEnd && !t.vacant })
+	return !slices.ContainsFunc(p.tables, func(t *table) bool { return !t.reachedEnd && !t.failsWhileEmpty })
 }
 
 // CanFail returns an error if the row could not be marked as failed.

@@ -79,7 +79,7 @@ func (l *layout) unpublishedConditions() []string {
 	return []string{l.Pending(), l.StatusIs(l.processing)}
 }
 
-func (l *layout) isUnpublished() string {
+func (l *layout) unpublishedSQL() string {
 	return "(" + strings.Join(l.unpublishedConditions(), " OR ") + ")"
 }
 
@@ -101,9 +101,9 @@ func (l *layout) filtered(conditions ...string) string {
 	return strings.Join(conditions, " AND ")
 }
 
-// firstUnpublished returns a query for the first unpublished rows that meet the conditions. It selects each row's sort
+// firstUnpublishedSQL returns a query for the first unpublished rows that meet the conditions. It selects each row's sort
 // key, followed by values.
-func (l *layout) firstUnpublished(values, conditions []string, limit int) string {
+func (l *layout) firstUnpublishedSQL(values, conditions []string, limit int) string {
 	var list, order, branches []string
 	key := l.ordered.KeyExpressions()
 	if c := l.index.byTime; c != nil {
@@ -135,15 +135,17 @@ func (l *layout) firstUnpublished(values, conditions []string, limit int) string
 // key, so that it does not wait for other rows, such as the application's uncommitted inserts.
 func (l *layout) viaPrimaryKey() string { return sqlname.QuoteTable(l.Name) + " FORCE INDEX (PRIMARY)" }
 
-func (l *layout) update(where string, set ...string) string {
+func (l *layout) updateSQL(where string, set ...string) string {
 	return "UPDATE " + l.viaPrimaryKey() + " SET " + strings.Join(set, ", ") + " WHERE " + where
 }
 
 // hasLeases reports whether the table has both lease columns. Without them, a claim writes nothing to its rows.
 func (l *layout) hasLeases() bool { return l.lockedBy != nil && l.lockedUntil != nil }
 
-// hasToken returns "locked_by = token", which serves both as a condition and as an assignment.
-func (l *layout) hasToken(own token) string { return quoted(l.lockedBy) + " = '" + string(own) + "'" }
+// ownTokenSQL returns "locked_by = token", which serves both as a condition and as an assignment.
+func (l *layout) ownTokenSQL(own token) string {
+	return quoted(l.lockedBy) + " = '" + string(own) + "'"
+}
 
 func (l *layout) setExpiry(lease time.Duration) string {
 	return quoted(l.lockedUntil) + " = " + l.nowSQL(l.lockedUntil, lease)
@@ -152,9 +154,9 @@ func (l *layout) setExpiry(lease time.Duration) string {
 // setClaimed returns the assignments that lease a row, and give it the processing status if the table has one.
 func (l *layout) setClaimed(own token, lease time.Duration) string {
 	if l.processing == "" {
-		return l.Assign(l.hasToken(own), l.setExpiry(lease))
+		return l.Assign(l.ownTokenSQL(own), l.setExpiry(lease))
 	}
-	return l.Assign(l.hasToken(own), l.setExpiry(lease), l.StatusIs(l.processing))
+	return l.Assign(l.ownTokenSQL(own), l.setExpiry(lease), l.StatusIs(l.processing))
 }
 
 // setUnleased returns the assignments that clear a lease.
@@ -173,11 +175,11 @@ func (l *layout) setReleased() []string {
 	return append(l.setUnleased(), l.StatusIs(l.Values.Pending))
 }
 
-// markFailed returns the UPDATE that marks rows as failed.
-func (l *layout) markFailed(where, message string) string {
+// markFailedSQL returns the UPDATE that marks rows as failed.
+func (l *layout) markFailedSQL(where, message string) string {
 	set := l.setUnleased()
 	if l.Values.Failed == "" { // only last_error records the failure, so the status goes back to pending
 		set = l.setReleased()
 	}
-	return l.update(where, append(set, l.SetFailed(message))...)
+	return l.updateSQL(where, append(set, l.SetFailed(message))...)
 }

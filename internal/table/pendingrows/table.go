@@ -37,7 +37,7 @@ type table struct {
 	indexProblem     *problem.Problem // the warning about a missing index, or nil
 	failedDefinition *string          // the definition at the last attempt, if that failed; see failsAgain
 	halt             error            // why the table cannot be polled; nil if it can, or if the error is transient
-	vacant           bool             // the table cannot be polled, but has no rows; see Poller.isVacant
+	failsWhileEmpty  bool             // the table cannot be polled, but has no rows; see isEmptyPatternMatch
 
 	announcedOn      *conn            // the connection that holds all of the table's user-level locks, if any
 	rivalsCheckedAt  time.Time        // when those locks were last requested
@@ -45,21 +45,21 @@ type table struct {
 	unknownRows      *problem.Problem // the warning about rows in an unknown state, or nil
 	nextUnknownCheck time.Time        // when to search for such rows again
 
-	claimed     map[rowscan.RowID]*Claim // the rows that scans skip; see Claim.forgotten
-	contended   map[rowscan.RowID]bool   // the rows that claims could not obtain; see cutQueue
-	queueCut    bool                     // cutQueue has shortened the current queue
-	printedUpTo json.RawMessage          // in a read-only run, the sort key after which scans start
-	batchSize   int                      // the number of rows in the next claim
+	claimed        map[rowscan.RowID]*Claim // the rows that scans skip; see Claim.forgotten
+	contended      map[rowscan.RowID]bool   // the rows that claims could not obtain; see shortenQueue
+	queueShortened bool                     // shortenQueue has shortened the current queue
+	printedUpTo    json.RawMessage          // in a read-only run, the sort key after which scans start
+	batchSize      int                      // the number of rows in the next claim
 
-	scanDelay     time.Duration // the pause between the end of the queue and the next scan
-	nextScan      time.Time
-	reachedEnd    bool          // a scan has reached the end of the table, and its queue was claimed
-	caughtUp      bool          // the table has caught up; reset when rows must be found again
-	caughtUpAt    time.Time     // every row that was due by then has been claimed
-	avoidedSince  time.Time     // caughtUpAt from before rows were avoided; zero while none are
-	heldAtCatchUp int           // the number of rows that were held back at caughtUpAt
-	blockedBy     rowscan.RowID // the blocker of the last finished queue
-	blockedSince  time.Time     // the start of the first scan that had this blocker
+	scanDelay         time.Duration // the pause between the end of the queue and the next scan
+	nextScan          time.Time
+	reachedEnd        bool          // a scan has reached the end of the table, and its queue was claimed
+	caughtUp          bool          // the table has caught up; reset when rows must be found again
+	caughtUpAt        time.Time     // every row that was due by then has been claimed
+	stalledSince      time.Time     // caughtUpAt from before rows were avoided; zero while none are
+	heldBackAtCatchUp int           // the number of rows that were held back at caughtUpAt
+	blockedBy         rowscan.RowID // the blocker of the last finished queue
+	blockedSince      time.Time     // the start of the first scan that had this blocker
 
 	outdated atomic.Bool        // set by the writer when the layout no longer fits the table
 	draining map[recordKey]bool // see writer.republish; guarded by writer.mu
@@ -126,7 +126,7 @@ func (t *table) dropForgottenClaims() {
 // startQueue stores the result of a scan, and chooses the pause before the next scan. An idle table backs off to the
 // poll interval. A slow scan lengthens the pause, to limit the load on the server, unless a backlog is waiting.
 func (t *table) startQueue(r scanResult, interval time.Duration) {
-	t.scanResult, t.queueCut = r, false
+	t.scanResult, t.queueShortened = r, false
 	switch took := time.Since(r.started); {
 	case len(r.queue) == 0:
 		t.scanDelay = max(min(2*t.scanDelay+busyInterval, interval), min(4*took, maxScanDelay))
@@ -137,13 +137,13 @@ func (t *table) startQueue(r scanResult, interval time.Duration) {
 	}
 }
 
-// cutQueue compares the rows that a claim asked for, which are the head of the queue, with those that it obtained. It
+// shortenQueue compares the rows that a claim asked for, which are the head of the queue, with those that it obtained. It
 // ends the queue before the first missing row, and reports whether a row was missing.
 //
 // For example, a claim asks for rows 1, 2 and 3, and row 2 is locked. The queue shrinks to row 1, because row 3 may
 // have the key of row 2. The next scan treats row 2 as taken by another worker, and queues row 3 only if its key
 // differs.
-func (t *table) cutQueue(ids []rowscan.RowID, obtained []Row) (cut bool) {
+func (t *table) shortenQueue(ids []rowscan.RowID, obtained []Row) (shortened bool) {
 	for i, id := range ids {
 		if len(obtained) > 0 && obtained[0].Claim.id == id { // both are in the same order
 			obtained = obtained[1:]
@@ -152,36 +152,36 @@ func (t *table) cutQueue(ids []rowscan.RowID, obtained []Row) (cut bool) {
 
 		t.queue = t.queue[:min(i, len(t.queue))]
 		t.contended[id] = true
-		t.queueCut, cut = true, true
+		t.queueShortened, shortened = true, true
 	}
-	return cut
+	return shortened
 }
 
 // finishQueue is called when the queue is empty. It records how far the table has caught up, and schedules the next
 // scan.
 func (t *table) finishQueue() {
 	t.queue = nil
-	if t.queueCut && len(t.contended) < scanRows {
+	if t.queueShortened && len(t.contended) < scanRows {
 		return // scan again at once, to queue the rows that the contended rows do not block
 	}
 
 	clear(t.contended)
-	complete := !t.hasMore && !t.queueCut
+	complete := !t.hasMore && !t.queueShortened
 	t.reachedEnd = t.reachedEnd || complete
 	if t.blocker != t.blockedBy {
 		t.blockedBy, t.blockedSince = t.blocker, t.started
 	}
 
 	// Delayed rows do not keep a table from catching up, because they are not due. Neither do the rows of stalled topics,
-	// but avoidedSince keeps the lag growing while they wait.
+	// but stalledSince keeps the lag growing while they wait.
 	if complete && t.blocker == "" && !t.awaitsDisowned && len(t.stillDraining) == 0 {
-		t.avoidedSince = cmp.Or(t.avoidedSince, t.caughtUpAt)
-		if len(t.avoided) == 0 {
-			t.avoidedSince = time.Time{}
+		t.stalledSince = cmp.Or(t.stalledSince, t.caughtUpAt)
+		if len(t.stalledRows) == 0 {
+			t.stalledSince = time.Time{}
 		}
 		t.caughtUp = true
 		t.caughtUpAt = t.started
-		t.heldAtCatchUp = t.held
+		t.heldBackAtCatchUp = t.heldBack
 	}
 	t.nextScan = time.Now().Add(t.scanDelay)
 }

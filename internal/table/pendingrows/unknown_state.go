@@ -56,8 +56,8 @@ func (l *layout) ignoredStatuses() (common []string) {
 	return common
 }
 
-// isUnknown returns a condition for the rows that are not pending, claimed, published, failed or in an ignored status.
-func (l *layout) isUnknown() string {
+// unknownSQL returns a condition for the rows that are not pending, claimed, published, failed or in an ignored status.
+func (l *layout) unknownSQL() string {
 	return l.Unknown(slices.Concat(l.ignoredStatuses(), l.sentStatuses, []string{l.processing})...)
 }
 
@@ -81,10 +81,10 @@ func (l *layout) countUnknown(ctx context.Context, c *conn) (counts map[string]i
 	}
 
 	if l.index.name != "" {
-		err = count(l.searchClause(l.isUnknown()))
+		err = count(l.searchClause(l.unknownSQL()))
 		return counts, total, err
 	}
-	err = rowscan.Search(ctx, c.Conn, l.Described, l.filtered(l.isUnknown()), nil, func(from string) error {
+	err = rowscan.Search(ctx, c.Conn, l.Described, l.filtered(l.unknownSQL()), nil, func(from string) error {
 		if err := count(from); err != nil || total < unknownLimit {
 			return err
 		}

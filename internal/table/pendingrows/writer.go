@@ -269,8 +269,8 @@ func (w *writer) releaseLeases(ctx context.Context) error {
 // unlease releases the rows of one batch, except those that someone else has finished or taken over.
 func (w *writer) unlease(ctx context.Context, c *conn, batch []*Claim) error {
 	l := batch[0].layout
-	where := l.unpublishedAmong(idsOf(batch)) + " AND " + l.hasToken(w.token)
-	return c.Exec(ctx, l.update(where, l.Assign(l.setReleased()...)))
+	where := l.unpublishedAmong(idsOf(batch)) + " AND " + l.ownTokenSQL(w.token)
+	return c.Exec(ctx, l.updateSQL(where, l.Assign(l.setReleased()...)))
 }
 
 // leasedBatches returns the leased rows that have been in flight for at least age. It leaves out the tables whose marks
