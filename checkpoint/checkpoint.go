@@ -14,11 +14,11 @@ import (
 type Begun struct {
 	// GTID identifies the transaction on the source.
 	GTID string `json:"gtid"`
-	// Rows counts its leading rows in watched tables that need not be published again. It is at least 1, and is valid only
-	// for the checkpoint's Tables.
+	// Rows counts the transaction's first rows in watched tables, which need not be published again. It is at least 1, and
+	// is valid only for the checkpoint's Tables.
 	Rows int `json:"rows"`
-	// CommitMicros is its commit time in microseconds since 1970, or 0 if unknown. A server that has lost the transaction
-	// may reuse its GTID for another, none of whose rows is published.
+	// CommitMicros is the commit time in microseconds since 1970, or 0 if unknown. A server that has lost the transaction
+	// may reuse its GTID, and the time keeps Rows from being applied to that other transaction.
 	CommitMicros int64 `json:"commit_micros,omitempty"`
 }
 
@@ -36,8 +36,8 @@ func (l *Last) CommitTime() time.Time {
 	return time.UnixMicro(l.CommitMicros)
 }
 
-// Skip is an operator's decision to pass one row that cannot be published. It is removed once the checkpoint is past
-// the row.
+// Skip is an operator's decision to leave out one row that cannot be published. The Skip is removed once the checkpoint
+// is past the row.
 type Skip struct {
 	// Position is the row's position header, or a GTID. Required.
 	Position string `json:"position"`
@@ -67,9 +67,8 @@ type Checkpoint struct {
 	Snapshot *Snapshot
 	// SourceUUID is the server_uuid of the server that was read last.
 	SourceUUID string
-	// BinlogFile and BinlogPosition are where the last transaction of GTIDSet
-	// ended on that server. A start resumes by GTID, and uses them to look for
-	// transactions that a dump by GTID would leave out.
+	// BinlogFile and BinlogPosition are where the last transaction of GTIDSet ended on that server. A start resumes by
+	// GTID, and uses these coordinates to look for transactions that a dump by GTID would leave out.
 	BinlogFile     string
 	BinlogPosition uint64
 	// Last is that transaction, or nil if unknown. A start uses it to detect that the server has reused its GTID.
@@ -87,9 +86,10 @@ type Checkpoint struct {
 	Losses loss.List
 	// KafkaCluster is the id of the cluster that has the records before the position, or empty if it is unknown.
 	KafkaCluster string
-	// Audit is how far rows were read back from Kafka, as the audit's own JSON; may be empty.
+	// Audit is how far the audit has verified the delivery of rows, as the audit's own JSON; may be empty.
 	Audit json.RawMessage
-	// Stalled says what is published beyond GTIDSet while that waits for stalled topics; nil otherwise.
+	// Stalled says which rows after GTIDSet are already published, while stalled topics keep GTIDSet from advancing. It
+	// may be nil.
 	Stalled *Stalled
 	// TopicSkips are the operator's skips of topics that the position has not passed yet.
 	TopicSkips []TopicSkip
@@ -97,7 +97,8 @@ type Checkpoint struct {
 	Polling bool
 	// Paused is when an operator paused publishing, stored in UTC, or zero. A restart stays paused.
 	Paused time.Time
-	// FencingToken increases with each instance that takes over.
+	// FencingToken increases with every session of a relay, even if the instance stays the same, and whenever a command
+	// edits the checkpoint. A Store refuses a save with a lower token, so an earlier session cannot overwrite a later one.
 	FencingToken uint64
 	// Instance identifies the relay instance that saved.
 	Instance string
@@ -105,7 +106,7 @@ type Checkpoint struct {
 	Time time.Time
 	// Origin identifies the position in source.start at which the relay began. It is empty if that is unknown.
 	Origin string
-	// Retired are the tables and patterns that have lost their rules, and have had no row since.
+	// Retired are the tables and patterns that were removed from the rules, and have had no new row since.
 	Retired []string
 	// RuleHistory says which rules applied to earlier rows, in the relay's own encoding. It seldom changes, and may be
 	// empty.
@@ -114,15 +115,16 @@ type Checkpoint struct {
 	Updated rowlist.List
 	// Skipped lists the rows that the poison policy or an operator has skipped, until they are dismissed.
 	Skipped rowlist.List
-	// Filled lists the young rows whose record a later transaction has changed, until they are published or dismissed.
+	// Filled lists the rows that a later transaction updated soon after their INSERT, as when an application fills in a
+	// placeholder. A row stays listed until it is published or dismissed.
 	Filled rowlist.List
-	// Incidents name a lost checkpoint or a restored server, until they are dismissed.
+	// Incidents record that a checkpoint was lost or a server was restored, until an operator dismisses them.
 	Incidents problem.Stored
 	// TopicIDs identifies the topics that have acknowledged records, in the relay's own encoding. It may be empty.
 	TopicIDs string
 	// EarlyDeletes has the tables in which someone deletes rows that may be unpublished. It may be nil.
 	EarlyDeletes loss.EarlyDeletes
-	// HighestIDs show when MySQL 5.7 uses ids again. They may be nil.
+	// HighestIDs are kept to detect that MySQL 5.7 reuses AUTO_INCREMENT ids after a restart. They may be nil.
 	HighestIDs HighestIDs
 	// TopicOffsets says how far some partitions of TopicIDs were written, in the relay's own encoding. It may be empty.
 	TopicOffsets string

@@ -23,19 +23,26 @@ type Transaction struct {
 	Last gtid.GTID
 }
 
-// Tracker keeps the checkpoint from passing a row that Kafka has not acknowledged. Acknowledgements arrive out of
-// order, because partitions are independent. The Tracker therefore keeps the transactions in the order in which they
-// were read, and adds a transaction to its position only when that transaction and all earlier ones are done.
+// Tracker computes the position up to which every record has been reported to it as acknowledged. Acknowledgements
+// arrive out of order, because partitions are independent. The Tracker therefore keeps the transactions in the order in
+// which they were read, and adds a transaction to its position only when that transaction and all earlier ones are
+// done.
+//
+// That position is not always safe to store. The relay reports the held records of a stalled topic as acknowledged
+// although Kafka does not have them, so that the other topics can continue. During a stall, a checkpoint with the
+// Tracker's position would therefore lose rows. The relay stores the position from hold.Ledger.Progress instead, which
+// stays before the held records. Only exactly-once delivery, which holds no records, stores the position from Mark.
 //
 // Begin opens a transaction, Published announces each record before it is enqueued, and Close ends the transaction.
 // Acked takes the acknowledgements. A transaction is done once it is closed and has no outstanding record. For example,
 // if transactions 1 and 3 are done while a record of 2 is outstanding, the position contains only 1. The
 // acknowledgement of that record then adds 2 and 3 together.
 //
-// All methods are safe for concurrent use, and block only for a short lock. Acknowledgements arrive on the producer's
-// goroutines. Begin, Published, Close and Skip belong to the one goroutine that reads the source, which closes each
-// transaction before it opens the next. A call that breaks this contract, such as a surplus acknowledgement or an
-// unknown sequence number, panics, because continuing could put an unpublished transaction into the checkpoint.
+// All methods are safe for concurrent use, apart from the setters Observe, Gather and Snapshot, and block only for a
+// short lock. Acknowledgements arrive on the producer's goroutines. Begin, Published, Close and Skip belong to the one
+// goroutine that reads the source, which closes each transaction before it opens the next. A call that breaks this
+// contract, such as a surplus acknowledgement or an unknown sequence number, panics, because continuing could put an
+// unpublished transaction into the checkpoint.
 type Tracker struct {
 	// mu guards all other fields. Observe, Gather and Snapshot do not take mu, so they must be called before any other
 	// method.
@@ -138,8 +145,8 @@ type Advance struct {
 
 // Position is the Tracker's state at one moment.
 type Position struct {
-	// Set holds everything before the first transaction in flight. It is shared between Positions and must not be
-	// modified.
+	// Set holds everything before the first transaction in flight. During a stall it is not safe to store; see Tracker. It
+	// is shared between Positions and must not be modified.
 	Set *gtid.Set
 	// Generation increases with each change that is worth a save. It is 0 for the start position.
 	Generation uint64
@@ -151,13 +158,14 @@ type Position struct {
 	BinlogFile       string
 	BinlogPosition   uint64
 	Last             gtid.GTID
-	// InFlight is the number of transactions in the ring. Consecutive transactions without records count as one.
+	// InFlight is the number of transactions in the ring. Consecutive transactions without records usually count as one.
 	InFlight int
 	// OldestCommitMicros is the commit time of the first transaction in flight, if InFlight > 0.
 	OldestCommitMicros int64
 	// Records is the number of records announced and not acknowledged.
 	Records int
-	// HeldBytes estimates the memory of the entries in flight. The ring itself may be up to twice their peak.
+	// HeldBytes estimates the memory of the entries in flight, and has nothing to do with held records. The ring itself
+	// may be up to twice as large as the peak of HeldBytes.
 	HeldBytes int
 }
 
@@ -198,7 +206,8 @@ func (t *Tracker) beginLocked(tx Transaction, own bool) uint64 {
 	return t.lastSeqLocked()
 }
 
-// Snapshot sets the initial progress of the snapshot. Call it before using the Tracker.
+// Snapshot is a setter: it gives the Tracker the progress with which the snapshot of the tables starts. Call it before
+// using the Tracker. Position returns the current progress.
 func (t *Tracker) Snapshot(s *Snapshot) { t.snapshot = s }
 
 // BeginRows is Begin for rows that were read with SELECT, by a snapshot or by polling. micros stands in for their
@@ -210,8 +219,8 @@ func (t *Tracker) BeginRows(micros int64) uint64 {
 	return t.lastSeqLocked()
 }
 
-// Read closes the rows that BeginRows opened. Once their records are acknowledged, the snapshot's progress is s, which
-// Read retains.
+// Read is Close for an entry that BeginRows opened: the caller has read all of the entry's rows and announced their
+// records. Once those records are acknowledged, the snapshot's progress is s, which Read retains.
 func (t *Tracker) Read(seq uint64, s *Snapshot) Advance {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -233,8 +242,8 @@ func (t *Tracker) pushLocked() *entry {
 	return t.entryLocked(t.lastSeqLocked())
 }
 
-// Published announces n records of the open transaction seq. Call it before enqueuing them: an acknowledgement can
-// arrive before the enqueue returns.
+// Published announces that n records of the open transaction seq are about to be enqueued. Despite the name, call it
+// before they are published, because an acknowledgement can arrive before the enqueue returns.
 func (t *Tracker) Published(seq uint64, n int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -278,6 +287,7 @@ func (t *Tracker) closeLocked(seq uint64) {
 
 // mergeLocked moves the newest entry, from, into the entry before it. The sequence number of from becomes free again.
 func (t *Tracker) mergeLocked(to, from *entry) {
+	// An entry that was never merged has its only commit time in coords, which is overwritten below.
 	if to.hasRecords && len(to.commitTimes) == 0 {
 		to.commitTimes = append(to.commitTimes, to.coords.commitMicros)
 	}
@@ -340,8 +350,8 @@ func (t *Tracker) skip(tx Transaction, own bool) Advance {
 	return t.advanceLocked()
 }
 
-// Forget removes transactions that the source has lost from the position, so that later transactions may reuse their
-// GTIDs. It retains lost.
+// Forget removes the GTIDs in lost from the position. The source has lost those transactions, and may reuse their GTIDs
+// for later ones. Forget retains lost.
 func (t *Tracker) Forget(lost *gtid.Set) Advance {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -356,8 +366,9 @@ func (t *Tracker) Forget(lost *gtid.Set) Advance {
 	return t.advanceLocked()
 }
 
-// Acked acknowledges one record for each element of seqs, which is the sequence number of the record's transaction.
-// Each record must be reported only once. Acked does not allocate.
+// Acked counts one record as acknowledged for each element of seqs, which is the sequence number of the record's
+// transaction. Each record must be passed only once. A caller that passes a record which Kafka does not have must
+// itself keep the checkpoint before that record; see Tracker. Acked does not allocate.
 func (t *Tracker) Acked(seqs []uint64) Advance {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -381,7 +392,9 @@ type Mark struct {
 
 // Mark returns the current point in the stream, and the position that the Tracker will have once everything announced
 // so far is acknowledged. Exactly-once delivery needs that position in advance, to write it in the same Kafka
-// transaction as the records. The caller owns Position.Set. InFlight and the fields after it describe the present.
+// transaction as the records. Mark also keeps later transactions from being merged into the entries before the point.
+//
+// The caller owns Position.Set. InFlight and the fields after it describe the present.
 func (t *Tracker) Mark() (Mark, Position) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -436,7 +449,8 @@ func (t *Tracker) AckedThrough(m Mark) Advance {
 }
 
 // advanceLocked moves the oldest entries from the ring into the position, and stops at the first entry that is not
-// done. No other code changes doneSet, which is why the position cannot pass an unacknowledged record.
+// done. No other code changes doneSet, so the position cannot pass a record that is still outstanding. It can pass a
+// held record of a stalled topic, which stops being outstanding before Kafka has it; see Tracker.
 func (t *Tracker) advanceLocked() Advance {
 	a := Advance{}
 	for t.count > 0 && t.ring[t.head].done() {
@@ -529,7 +543,8 @@ func (t *Tracker) InFlight() int {
 	return t.count
 }
 
-// Position returns the current position. The set is cloned only if it has changed since the last call.
+// Position returns the current position, which may be past the held records of a stalled topic; see Tracker. The set is
+// cloned only if it has changed since the last call.
 func (t *Tracker) Position() Position {
 	t.mu.Lock()
 	defer t.mu.Unlock()
