@@ -1,7 +1,9 @@
 // Command outbox-relay publishes the rows of MySQL outbox tables to Kafka.
 //
-// To follow a row, start at cli.run, which creates a fleet.Member for each source. The member restarts its app.Runner
-// after a failure, the runner replaces its relay.Relay at a reload, and the relay publishes the rows.
+// To follow a row, start at cli.run, which creates a fleet.Member for each source. The member runs an app.Runner, the
+// runner replaces its relay.Relay at a reload, and the relay publishes the rows. If the runner of the only source
+// fails, the process exits. With several sources, the member normally restarts the runner, so that the others can
+// continue.
 package main
 
 import (
