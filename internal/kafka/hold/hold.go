@@ -53,8 +53,8 @@ type Options struct {
 	Origin func(letter *router.Record) string
 	// Describe turns stall.Record.Refusal into Record.Refusal.
 	Describe func(refusal error) []byte
-	// Moved reports that the Ledger has taken over a record, and has changed its sequence number. Moved must acknowledge
-	// the old number, from, in the tracker. It must not call the Sink.
+	// Moved is called when the Ledger has taken over a record, which changes the record's sequence number. Moved must
+	// acknowledge the old number, from, in the tracker. It must not call the Sink.
 	Moved func(from, to uint64)
 }
 
@@ -117,8 +117,9 @@ func New(o Options) *Holder {
 // Close drops all records.
 func (h *Holder) Close() { h.spool.Close() }
 
-// Unpublished calls visit for every record in the sink, of any topic, and for the held records of the named topic. It
-// removes those held records, so only Close may be called afterwards. An error means that the spool cannot be read.
+// Unpublished empties the queues of the named topic, so only Close may be called afterwards. It calls visit for each
+// record that it removes, and before that for every record in the sink, of any topic. An error means that the spool
+// cannot be read.
 func (h *Holder) Unpublished(name string, visit func(*router.Record)) error {
 	h.opts.Sink.Unacknowledged(visit)
 
@@ -250,7 +251,8 @@ func (h *Holder) Tend(now time.Time) {
 		}
 	}
 	for _, s := range h.opts.Sink.Stalls() {
-		// If a stall is not isolated, all of Kafka may be down, and setting records aside would help no other topic.
+		// If a stall is not isolated, all of Kafka may be down, and moving records to the spool would help no other topic. A
+		// topic that already has queues is recalled anyway, which keeps those queues marked as stalled.
 		if s.Isolated || h.topics[s.Name] != nil {
 			h.recall(s, now)
 		}
@@ -294,7 +296,8 @@ func (h *Holder) recall(s stall.Topic, now time.Time) {
 		return
 	}
 	for i := range t.queues {
-		// If the number of partitions has changed, the queues do not correspond to the partitions, so all of them wait.
+		// Partitions is nil if the whole topic is stalled. If the number of partitions has changed, the queues do not
+		// correspond to the partitions, so all queues count as stalled then too.
 		t.queues[i].stalled = s.Partitions == nil || s.Count != t.partitionCount || slices.Contains(s.Partitions, int32(i))
 	}
 
@@ -342,14 +345,17 @@ type Next struct {
 	unframed bool // the record needed its schema when it was read
 }
 
-// Next returns a record that can be released, or nil. With framing, it looks only at the queues that have unframed
-// records, and otherwise only at the rest, so that a slow Schema Registry does not delay the rest. The caller owns the
-// record, and may frame it without holding its lock. An error means that the spool cannot be read.
+// Next returns a record that can be released, or nil. The caller owns the record, and may frame it without holding the
+// lock that serializes the Holder's methods. An error means that the spool cannot be read.
+//
+// If framing is set, Next looks only at the queues that have unframed records, and otherwise only at the other queues.
+// A slow Schema Registry then does not delay the queues that do not need it.
 func (h *Holder) Next(framing bool, now time.Time) (*Next, error) {
 	if len(h.ready) == 0 || h.opts.Ledger.Released() >= h.opts.Window {
 		return nil, nil
 	}
 
+	// The queues take turns, so that one long queue does not delay the others.
 	if h.turnReleased >= turnRecords {
 		h.ready, h.turnReleased = append(h.ready[1:], h.ready[0]), 0
 	}

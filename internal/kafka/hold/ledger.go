@@ -11,12 +11,18 @@ import (
 	"outbox-relay/checkpoint"
 )
 
+// This file keeps the checkpoint before the records of stalled topics, which a crash would otherwise lose.
+//
+// A record is *held* from when the Ledger takes it over from the tracker until Kafka acknowledges it, whether the
+// record is in the spool or in the sink. After the stall, the Holder *releases* the record, that is, passes it from the
+// spool to the sink. A released record is still held.
+
 // A held record has a sequence number from the Ledger instead of the tracker. An acknowledgement returns only that
 // number, so the number contains everything that the Ledger needs to know about the record:
 //
 //	bit 63      set, to distinguish the number from the tracker's
 //	bits 52-62  the index of the record's topic in Ledger.topics
-//	bits 40-51  the weight: the record's size in weightUnit while it is released, and 0 while it waits
+//	bits 40-51  the weight: the record's size in weightUnit once it is released; 0 before that, or if it stalls again
 //	bits 0-39   a serial number, which identifies the record's resume point
 const (
 	heldBit     = 1 << 63
@@ -49,7 +55,7 @@ func ID(seq uint64) uint64 {
 // position was taken before the tracker let go of any of those records, so it contains none of their transactions.
 type resumePoint struct {
 	position    checkpoint.Position
-	server      string // the server of position's binlog coordinates; empty until the next save
+	server      string // the server of position's binlog coordinates; empty until Progress sets it
 	createdAt   time.Time
 	firstSerial uint64           // its records have the serial numbers from here to the next point's
 	firstSeq    uint64           // the lowest sequence number that its records had in the tracker
@@ -71,14 +77,14 @@ type Ledger struct {
 	nextSerial uint64
 	topics     []ledgerTopic
 	indexes    map[string]uint16 // into topics, for the topics that have held records
-	weight     int64             // the total of the released records, in weightUnit
+	weight     int64             // the total weight of the released records
 	changes    uint64            // counts the changes that are worth a save although the tracker has not moved
 
 	snapshotEnd uint64 // see SnapshotEnds; 0 before that call
 
-	loaded   *checkpoint.Stalled // from the checkpoint, until the position has passed it; immutable
+	loaded   *checkpoint.Stalled // from the loaded checkpoint, until the position has passed it; immutable
 	diverged bool                // the source has lost transactions that may be in a resume point or in flight
-	rerouted *gtid.GTID          // the last argument of Rerouted, until the position has passed it
+	rerouted *gtid.GTID          // the last transaction given to Rerouted, until the position has passed it
 }
 
 type ledgerTopic struct {
@@ -96,8 +102,9 @@ func NewLedger(tracker *checkpoint.Tracker, rules string, loaded *checkpoint.Sta
 	return l
 }
 
-// Read reports the commit time of a transaction, before the tracker has it. The times need not be in order, as on a
-// replica of several sources. One goroutine calls it.
+// Read tells the Ledger the commit time of a transaction that the caller has read, for Latest. Call it before the
+// tracker has the transaction, and from only one goroutine. The times need not be in order, as on a replica of several
+// sources.
 func (l *Ledger) Read(commitMicros int64) {
 	if commitMicros > l.latest.Load() {
 		l.latest.Store(commitMicros)
@@ -107,8 +114,8 @@ func (l *Ledger) Read(commitMicros int64) {
 // Latest returns the latest commit time that was read, in this session or in the loaded checkpoint's stall.
 func (l *Ledger) Latest() int64 { return l.latest.Load() }
 
-// add counts a record that is still outstanding in the tracker, and returns its new sequence number. It returns false
-// if there are too many topics.
+// add takes over a record that is still outstanding in the tracker under the number seq, and returns the record's new
+// sequence number. It returns false if there are too many topics.
 func (l *Ledger) add(topic string, seq uint64, now time.Time) (uint64, bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -208,7 +215,7 @@ func (l *Ledger) ackLocked(seq uint64) {
 }
 
 // setReleasedSize sets how many bytes of a held record count toward Limits.Window, and returns the record's sequence
-// number with that weight. size is 0 for a record that waits.
+// number with that weight. size is 0 for a record that is stalled again, or could not be released after all.
 func (l *Ledger) setReleasedSize(seq uint64, size int) uint64 {
 	weight := min(uint64(size+weightUnit-1)/weightUnit, weightMask)
 	l.mu.Lock()
@@ -217,14 +224,16 @@ func (l *Ledger) setReleasedSize(seq uint64, size int) uint64 {
 	return ID(seq) | weight<<weightShift
 }
 
-// Released returns about how many bytes were released and are neither acknowledged nor stalled again.
+// Released returns the approximate size in bytes of the released records that Kafka has yet to acknowledge. Records
+// that have stalled again do not count.
 func (l *Ledger) Released() int64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.weight * weightUnit
 }
 
-// Oldest returns a time before the commit of every held record, and false if there are none.
+// Oldest returns an estimate of when the oldest held record was committed, and false if no record is held. It is the
+// commit time of the first transaction after the oldest resume point, so it may be too early.
 func (l *Ledger) Oldest() (time.Time, bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -276,9 +285,9 @@ func (l *Ledger) Passed(seq uint64) bool {
 	return !slices.ContainsFunc(l.points, func(p *resumePoint) bool { return p.firstSeq <= seq })
 }
 
-// Forget reports transactions that the source has lost. Call it before the tracker learns of them. The source may reuse
-// their GTIDs, and a restart must not mistake the new transactions for published ones. Checkpoints therefore have no
-// Stalled until nothing is held or in flight.
+// Forget tells the Ledger that the source has lost transactions, and removes them from the resume points. Call it
+// before the tracker's Forget. The source may reuse their GTIDs, and a restart must not mistake the new transactions
+// for published ones. Checkpoints therefore have no Stalled until nothing is held or in flight.
 func (l *Ledger) Forget(lost *gtid.Set) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -293,16 +302,18 @@ func (l *Ledger) Forget(lost *gtid.Set) {
 	}
 }
 
-// Rerouted reports a transaction in which a record goes to a different topic than the row's INSERT would. Call it
-// before that record is enqueued. A Replay knows only the INSERT's topic, so it could treat the row as published while
-// the record was still waiting. Checkpoints therefore have no Stalled until their position has passed the transaction.
+// Rerouted tells the Ledger that a record of transaction id goes to a different topic than the row's INSERT would, as a
+// corrected row can. Call it before that record is enqueued. A Replay knows only the INSERT's topic, so it could treat
+// the row as published while the record was still held for the other topic. Checkpoints therefore have no Stalled until
+// their position has passed the transaction.
 func (l *Ledger) Rerouted(id gtid.GTID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.rerouted = &id
 }
 
-// SnapshotEnds reports the sequence number that the last rows of a snapshot have in the tracker.
+// SnapshotEnds tells the Ledger which sequence number the last rows of a snapshot have in the tracker. See
+// passSnapshotLocked.
 func (l *Ledger) SnapshotEnds(seq uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -324,7 +335,9 @@ func (l *Ledger) passSnapshotLocked(ahead checkpoint.Position) {
 	}
 }
 
-// Position returns Progress.Position, apart from its Generation.
+// Position returns the oldest resume point, or the tracker's position if no record is held. Unlike Progress, it changes
+// nothing. The result is not meant to be saved: its Generation leaves out the Ledger's changes, and its Snapshot may be
+// behind, because only Progress calls passSnapshotLocked.
 func (l *Ledger) Position() checkpoint.Position {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -342,7 +355,8 @@ type Progress struct {
 	Stalled  *checkpoint.Stalled // may be nil
 }
 
-// Progress returns the present progress. server is the one that is being read.
+// Progress returns what a checkpoint may store now. server is the one that is being read. Progress also updates the
+// Ledger: it assigns server to the new resume points, and drops the state that the position has passed.
 func (l *Ledger) Progress(server string) Progress {
 	l.mu.Lock()
 	defer l.mu.Unlock()

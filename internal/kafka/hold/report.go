@@ -22,11 +22,13 @@ type Report struct {
 
 // TopicReport describes a topic that is stalled or has held records.
 type TopicReport struct {
-	stall.Topic // its Records include those in the spool
+	// Topic is the sink's description of the stall. Here, Records also counts the records in the spool, and Oldest comes
+	// from the Ledger if the topic has held records.
+	stall.Topic
 
 	// Stalled is not set for a topic that has recovered and is being released.
 	Stalled     bool
-	SchemaErr   error
+	SchemaErr   error // why the topic's schema is unavailable, or nil
 	SchemaSince time.Time
 	SchemaRule  int32 // the rule of a record that waits for the schema
 
@@ -34,7 +36,7 @@ type TopicReport struct {
 	holding        []bool // the result of queue.holding, for each queue
 }
 
-// Report returns the state as of the last Tend.
+// Report returns the current queues, together with the stalls that the sink reported at the last Tend.
 func (h *Holder) Report() *Report {
 	r := &Report{Topics: map[string]TopicReport{}, sink: h.opts.Sink}
 	if h.Idle() {
@@ -51,7 +53,9 @@ func (h *Holder) Report() *Report {
 		tr := r.Topics[name]
 		tr.Name, tr.partitionCount = name, t.partitionCount
 		tr.SchemaErr, tr.SchemaSince = t.schemaErr, t.schemaSince
-		if t.schemaErr != nil { // the sink does not know of this stall, because the records never reach it
+		if t.schemaErr != nil {
+			// The sink does not know of this stall, because the records never reach it. No record gets through without its
+			// schema (Rejected), and no broker is to blame (Denied).
 			tr.Stalled, tr.Rejected, tr.Denied = true, true, true
 			tr.SchemaRule = t.rule
 			tr.OldestRow = cmp.Or(tr.OldestRow, t.schemaRow) // a record in the sink is older than any held record

@@ -9,7 +9,10 @@ import (
 	"outbox-relay/checkpoint"
 )
 
-// This file writes checkpoint.Stalled and applies it after a restart.
+// This file keeps a restart during a stall from publishing the other topics again. The checkpoint's position stays
+// before the held records, possibly for days, while the other topics move on. So the Ledger describes their progress in
+// a checkpoint.Stalled, and after a restart a Replay uses that description to tell which rows can be omitted. As in
+// checkpoint.Stalled, a *waiting* topic is one that has held records, or had them at the last save.
 
 // maxGroups bounds the GTID sets of a checkpoint.Stalled.
 const maxGroups = 16
@@ -21,6 +24,7 @@ const maxGroups = 16
 // For example, the tracker is at 1-50. Records of topic A are held since transaction 11, and those of B since 31. The
 // position is then 1-10, and Through is 1-50. Waiting has A without a set, which means the position, and B with 1-30.
 func (l *Ledger) stalledLocked(position *gtid.Set, ahead checkpoint.Position) *checkpoint.Stalled {
+	// Without a loaded Stalled, earlier sessions count as having published nothing beyond the position.
 	loaded := cmp.Or(l.loaded, &checkpoint.Stalled{Through: position})
 	out := &checkpoint.Stalled{Through: union(ahead.Set, loaded.Through), LatestMicros: l.Latest(), Rules: l.rules}
 	switch {
@@ -108,9 +112,11 @@ func (l *Ledger) Replay() *Replay {
 	return &Replay{ledger: l, loaded: l.loaded, waiting: waitingOf(l.loaded, start), read: start.Clone()}
 }
 
-// Read reports the next transaction, before the tracker has it. It returns false if the replay is over, and the caller
-// must then call End. That is the case once all transactions were read again, or at a transaction that committed later
-// than any of them. Such a transaction is new, even if the source has given it a GTID that is in the checkpoint.
+// Read tells the Replay that the caller has read another transaction. Call it before the tracker has that transaction.
+//
+// Read returns false if the replay is over, and the caller must then call End. That is the case once all transactions
+// of the earlier session were read again, or at a transaction that committed later than any of them. Such a transaction
+// is new, even if the source has given it a GTID that is in the checkpoint.
 func (r *Replay) Read(ranges []gtid.Range, commitMicros int64) bool {
 	if commitMicros > r.loaded.LatestMicros || r.read.ContainsSet(r.loaded.Through) {
 		return false
@@ -135,8 +141,9 @@ func (r *Replay) Published(id gtid.GTID, topic string) bool {
 	return cmp.Or(r.waiting[topic], r.loaded.Through).Contains(id)
 }
 
-// End returns the transactions that the earlier session published but that were not found again. Later checkpoints do
-// not report those transactions as published, because the source may reuse their GTIDs.
+// End finishes the replay, and returns the transactions that the earlier session published but that were not found
+// again. End also removes those transactions from the Ledger. Later checkpoints must not report them as published,
+// because the source may reuse their GTIDs.
 func (r *Replay) End() (unread *gtid.Set) {
 	l, found := r.ledger, *r.loaded
 	found.Through = gtid.Intersect(found.Through, r.read)

@@ -32,12 +32,17 @@ type Topic struct {
 	// Count is its number of partitions, or 0 if that is unknown. Partitions are the stalled ones, or nil for all.
 	Count      int32
 	Partitions []int32
-	// Isolated is set if a broker has reported the stall, or responded since. Otherwise all of Kafka may be down.
+	// Isolated is set if the stall is known not to be an outage of all of Kafka: a broker has reported the stall itself,
+	// or has responded since the stall began.
 	Isolated bool
-	// Rejected is set if no record of the topic can be expected to get through, and Denied if that is because of
-	// the topic itself, as when it is missing, and not because of a broker.
+	// Rejected is set if no record of the topic can be expected to get through, either because all of its partitions are
+	// stalled or because Denied is set.
+	//
+	// Denied is set if the cause is the topic itself and not a broker, as when the topic is missing or the relay may not
+	// write to it.
 	Rejected, Denied bool
-	// Accepted is set if the topic has acknowledged a record of this sink, which shows that its name is not misspelled.
+	// Accepted is set if Kafka has acknowledged a record of this sink for the topic at some earlier time. The topic's name
+	// is then not misspelled.
 	Accepted bool
 	// Records counts those that wait in the sink, and Oldest is when the first was enqueued.
 	Records int
