@@ -21,12 +21,16 @@ import (
 	"outbox-relay/internal/table/rowscan"
 )
 
+// This file measures how many rows are pending, failed or in an unknown state, in both modes. The queries run on the
+// application's primary, so they use an index, stop at countLimit, and become rarer when they are slow or nothing
+// changes.
+
 const (
 	// countLimit is where counting stops, so that its cost does not grow with the table.
 	countLimit = 100_000
 	// restFactor limits the load of a periodic search: the pause after it is this many times as long as the search.
 	restFactor = 20
-	// steadyRounds is the number of unchanged measurements after which the pause grows to as many intervals.
+	// steadyRounds is the number of unchanged measurements after which Run waits steadyRounds intervals instead of one.
 	steadyRounds = 3
 	// maxLayouts is the number of tables above which the layouts of idle tables are not kept, to save memory.
 	maxLayouts = 50

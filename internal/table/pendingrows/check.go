@@ -15,6 +15,10 @@ import (
 	"outbox-relay/router"
 )
 
+// This file has the checks that commands run before or beside a relay. Polling a table that is not set up as the relay
+// assumes can skip or reorder rows without any error, so the checks report how each table would be read. Most of the
+// single findings are in check_findings.go and unknown_state.go.
+
 // newFinding returns the result of one check of the table. remedy may be empty.
 func (l *layout) newFinding(state checks.State, name, what, remedy string) *checks.Result {
 	return new(checks.New(state, name, l.Name.String(), what, problem.Hint(remedy)...))

@@ -16,6 +16,9 @@ import (
 	"outbox-relay/internal/support/quote"
 )
 
+// This file has the checks for tables that can be polled, but perhaps not as the application intends: new rows that are
+// not pending, rows that MySQL deletes, failed rows, a doubtful order, and a wrong time zone.
+
 // The names of the checks that test whether the relay reads a table as the application intends.
 const (
 	reasonStatuses = "statuses"
@@ -27,8 +30,8 @@ const (
 const (
 	// sampleRows is how many of a table's last rows a check reads.
 	sampleRows = 100
-	// zoneSlack is less than the smallest difference between two time zones, and zoneSpan is more than the largest. Only a
-	// discrepancy between the two suggests a wrong zone.
+	// zoneSlack is less than the smallest difference between two time zones, and zoneSpan is more than the largest. A time
+	// suggests a wrong zone only if it is off by more than zoneSlack and less than zoneSpan.
 	zoneSlack = 10 * time.Minute
 	zoneSpan  = 27 * time.Hour
 )
@@ -111,7 +114,9 @@ func (l *layout) orderFinding(ctx context.Context, c *conn) (*checks.Result, err
 		l.Status, l.PublishedAt, l.Attempts, l.LastError, l.lockedBy, l.lockedUntil,
 	}, is):
 		f.What = "the relay writes " + column.Name + ", so it does not show the order in which rows were written"
-	case l.byID.AutoIncrement(): // the primary key breaks ties in the order of the inserts
+	case l.byID.AutoIncrement():
+		// The primary key follows the order of the inserts. It is either the sort key itself, or it orders the rows that
+		// have the same value of poll.order_by, so a coarse value does no harm.
 		return nil, nil
 	case l.settings.OrderBy == "":
 		f.What = strings.Join(keys, ", ") +
@@ -127,8 +132,9 @@ func (l *layout) orderFinding(ctx context.Context, c *conn) (*checks.Result, err
 	return f, nil
 }
 
-// isCoarseTime reports whether a column holds times in a larger unit than microseconds. An integer column counts as
-// such if knownTime is true, or if its values are close to the current Unix time in seconds or milliseconds.
+// isCoarseTime reports whether a column holds times in a larger unit than microseconds. An INT or BIGINT column without
+// AUTO_INCREMENT counts as such if the caller knows that it holds times, or if its latest value is close to the current
+// Unix time in seconds or milliseconds. Other integer columns never count.
 func (l *layout) isCoarseTime(ctx context.Context, c *conn, column *event.Column, knownTime bool) (bool, error) {
 	switch column.Type {
 	case event.ColumnDatetime, event.ColumnTimestamp, event.ColumnTime:
@@ -184,6 +190,7 @@ func (l *layout) zoneFinding(ctx context.Context, c *conn) (*checks.Result, erro
 	f := l.newFinding(checks.Warning, reasonZone, what,
 		"set poll.time_zone to the zone in which the application writes them")
 
+	// For example, the application writes in UTC+2 and the relay assumes UTC. A new row then has an age of -2 hours.
 	switch stamped := l.stampedInUTC(); {
 	case newest < -zoneSlack && newest > -zoneSpan:
 		f.What += fmt.Sprintf(", but the last rows are dated %s in the future", quote.Span(-newest.Round(time.Minute)))

@@ -13,6 +13,9 @@ import (
 	"outbox-relay/internal/table/rowscan"
 )
 
+// This file claims the rows that a scan has queued. The scan took no locks, so a row may have been changed, locked or
+// leased since. A claim therefore tests each row again under a lock, and notes a checksum of the version that it read.
+
 // PositionPrefix begins the position of a polled row.
 const PositionPrefix = "poll:"
 
@@ -64,7 +67,7 @@ func (p *Poller) claim(ctx context.Context, t *table) (rows []Row, err error) {
 	case err == nil:
 		t.queue = t.queue[len(ids):]
 		return rows, nil
-	case errors.Is(err, errRetryClaim):
+	case errors.Is(err, errRetryClaim): // the next poll tries again
 	case c.skipLocked || !mysqlconn.LockConflict(err):
 		return nil, err
 	case len(ids) > 1: // without SKIP LOCKED, only claims of single rows can show which row is locked
@@ -110,12 +113,13 @@ func (p *Poller) lockAndLease(ctx context.Context, t *table, ids []rowscan.RowID
 			row.Claim.checksum = leased[row.Claim.id]
 		}
 	}
-	// The writer needs the ordinary key of each row, even if the row's topic is stalled.
+	// The writer needs each row's key in case the row must be published again. That must be the ordinary key, even if the
+	// row's topic is stalled, so keyOf gets no test for stalls.
 	for i := range rows {
 		rows[i].Claim.key = p.keys.keyOf(t.binding, &rows[i].Row, nil)
 	}
 
-	// If this process was frozen, another instance may be the leader by now, and these may be its rows.
+	// If this process was suspended for a while, another instance may be the leader by now, and these may be its rows.
 	if !p.hooks.Allowed() {
 		return nil, errRetryClaim
 	}

@@ -39,8 +39,9 @@ func (p *Poller) handlePollError(ctx context.Context, t *table, err error, fresh
 		return nil
 	case transient:
 	case !fresh, errors.Is(err, errAltered), !t.failsAgain(ctx, p.conn):
-		// A migration may explain the error, so try again at once. Refresh the list of tables first, in case the table
-		// matched a pattern and has been dropped.
+		// A migration may explain the error: the layout was an old one, the table was altered during the poll, or this is the
+		// first failure with this definition, which failsAgain records. So try again at once. Refresh the list of tables
+		// first, in case the table matched a pattern and has been dropped.
 		p.refreshedAt = time.Time{}
 		return nil
 	}
@@ -84,8 +85,8 @@ func (p *Poller) namesStartingWith(t *table) []binlog.TableName {
 	return names
 }
 
-// isEmptyPatternMatch reports whether a table is empty and is matched only by a pattern. That is normal for a new tenant's table
-// between two of its migrations, and no reason to halt.
+// isEmptyPatternMatch reports whether a table is empty and is matched only by a pattern. That is normal for a new
+// tenant's table between two of its migrations, and no reason to halt.
 func (p *Poller) isEmptyPatternMatch(ctx context.Context, t *table) bool {
 	if slices.ContainsFunc(p.opts.Marking, func(r outbox.Rule) bool { return r.Table == t.name }) {
 		return false

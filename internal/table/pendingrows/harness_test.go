@@ -144,7 +144,8 @@ func (f *fixture) claim(p *Poller) (all []Row) {
 		rows, err := p.Next(f.ctx)
 		f.must(err)
 		all = append(all, rows...)
-		if t := p.tables[0]; len(rows) == 0 && t.started.After(began) && len(t.queue) == 0 && !t.queueShortened && !t.hasMore {
+		if t := p.tables[0]; len(rows) == 0 && t.started.After(began) && len(t.queue) == 0 &&
+			!t.queueShortened && !t.hasMore {
 			return all
 		}
 	}

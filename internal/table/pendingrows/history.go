@@ -86,8 +86,9 @@ func (h History) Mark(ctx context.Context, o Options) (int, error) {
 	return h.rounds(ctx, writer, tables, scanner{conn: reader, keys: keys, availabilitySQL: string(due), wantRows: want})
 }
 
-// rounds repeats until two rounds have listed all pending rows. The second of them is short, so few rows commit during
-// it, and polling publishes few duplicates.
+// rounds lists, drains and marks until two rounds have each reached the end of every table. The first of the two may
+// take long, and many rows may commit meanwhile. The second only has to mark those rows, so it is short. Few rows
+// commit during it, and so polling publishes few duplicates.
 func (h History) rounds(ctx context.Context, c *conn, tables []*table, s scanner) (marked int, err error) {
 	for finished := 0; finished < 2; {
 		lists := make([]listing, len(tables))

@@ -12,6 +12,9 @@ import (
 	"outbox-relay/router"
 )
 
+// This file finds out which record key a row has. A scan must hold back the later rows of a key whose earlier row
+// cannot be published yet, but the table has no column for that key: the rules' templates build it.
+
 // recordKey identifies the rows whose order must be kept. It is a hash of the topic and key of a row's record, or one
 // of the special values below. A collision only makes a row wait needlessly.
 type recordKey uint64
@@ -20,7 +23,7 @@ const (
 	unknownKey   recordKey = iota // the key has not been looked up, or the row is gone
 	ignoredRow                    // the rules ignore the row
 	nullKey                       // the record has no key, and so no order to keep
-	firstStalled                  // the row waits for a stalled topic; each such topic has its own value
+	firstStalled                  // the first of the values that stand for stalled topics; see stalledKey
 	firstHash    = firstStalled + 1000
 )
 
@@ -31,9 +34,8 @@ const (
 	keyLifetime = time.Minute
 )
 
-// keyFinder finds the record keys of rows. The rules' templates decide a key, so SQL cannot compute it, and the row has
-// to be read and routed. Every scan lists the held-back rows again, so their keys are cached. A keyFinder is not safe
-// for concurrent use.
+// keyFinder finds the record keys of rows, by reading and routing the rows. Every scan lists the held-back rows again,
+// so their keys are cached. A keyFinder is not safe for concurrent use.
 type keyFinder struct {
 	router   *router.Router
 	rowLimit int64
@@ -44,7 +46,7 @@ type keyFinder struct {
 	expires time.Time            // when the whole cache is discarded
 	record  router.Record        // reused by keyOf
 
-	isStalled     func(*router.Record) bool // see Poller.Avoid; may be nil
+	isStalled     func(*router.Record) bool // matches the records that scans leave pending; see Poller.Avoid; may be nil
 	stalledTopics []string                  // the topic at index i has the recordKey firstStalled+i
 }
 
@@ -66,12 +68,14 @@ func (f *keyFinder) expireCache() {
 // invalidateCache makes the next scan read its rows again.
 func (f *keyFinder) invalidateCache() { f.expires = time.Time{} }
 
-// sameKeys reads rows again, bypassing the cache, and reports whether each still exists and has its key.
+// sameKeys reports whether some rows still exist and have the keys under which a scan listed them. rows maps each of
+// those keys to the ID of one row. sameKeys reads the rows again, and does not use the cache.
 func (f *keyFinder) sameKeys(ctx context.Context, c *conn, t *table, rows map[recordKey]rowscan.RowID) (bool, error) {
 	same := 0
 	for ids := range slices.Chunk(slices.Collect(maps.Values(rows)), batchRows) {
 		q := rowscan.Query{RowLimit: f.rowLimit}
 		err := t.layout.read(ctx, c, ids, q, func(id rowscan.RowID, row *binlog.Row, _ *rowscan.Rows) {
+			// A row whose key has changed is not found under its new key. A deleted row is not visited at all.
 			if rows[f.keyOf(t.binding, row, f.isStalled)] == id {
 				same++
 			}
@@ -137,5 +141,6 @@ func (f *keyFinder) keyOf(b *router.Binding, row *binlog.Row, isStalled func(*ro
 	case rec.OrderingKey() == nil:
 		return nullKey
 	}
+	// max keeps a hash from being mistaken for one of the special values.
 	return max(firstHash, recordKey(maphash.Comparable(f.seed, [2]string{rec.Topic, string(rec.OrderingKey())})))
 }

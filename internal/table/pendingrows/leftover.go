@@ -16,6 +16,9 @@ import (
 	"outbox-relay/internal/table/rowscan"
 )
 
+// This file searches the tables for leftover rows on request, whereas stale.go finds them in the backlog's regular
+// measurements. A leftover row is one that binlog mode has passed without marking it, so that it stays pending forever.
+
 // CheckLeftovers warns about the tables that have had a pending row for at least age. Binlog mode marks only the rows
 // that it publishes, so rows from before after_publish was set stay pending. Errors are ignored, because the check of
 // marking reports them.

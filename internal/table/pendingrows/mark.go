@@ -17,7 +17,12 @@ import (
 	"outbox-relay/router"
 )
 
-// versions holds the current checksums of some rows. A row is marked only if it still has the checksum of its claim.
+// This file marks or deletes rows once Kafka has acknowledged them. No lock is held while a record is on its way, so
+// the row may have changed, or its ID may belong to a new row. Marking it anyway would lose that version. The writer
+// therefore locks each row, and marks it only if it still has the checksum of its claim. Otherwise the row is published
+// again.
+
+// versions holds the current checksums of some rows.
 type versions map[rowscan.RowID]string
 
 // checksumSQL returns an expression that tells one version of a row from another, and from a later row that reuses its
@@ -184,6 +189,7 @@ func (w *writer) markUnchanged(ctx context.Context, batch []*Claim, o outcome) e
 	}
 
 	w.republish(again, "they, or earlier rows of their keys, changed while they were being published")
+	// Scans may list these rows again, but will not find those that were marked.
 	w.Forget(batch...)
 	return nil
 }

@@ -13,6 +13,9 @@ import (
 	"outbox-relay/internal/table/rowscan"
 )
 
+// This file finds the age of a table's first due row, for the lag and the backlog. Rows that the rules ignore stay
+// pending forever, so taking simply the first pending row would report an age that never stops growing.
+
 // maxRouted is the most pending rows that are read and routed to find one that the rules do not ignore.
 const maxRouted = 100
 
@@ -22,9 +25,8 @@ type dueRow struct {
 	age time.Duration // how long the row has been due
 }
 
-// oldestAge returns the age of the first due row, or 0 if there is none. Ignored rows stay pending forever, so they do
-// not count. The age is unknown if the table has no time column, or if maxRouted ignored rows come first. c must come
-// from connectReader.
+// oldestAge returns the age of the first due row that the rules do not ignore, or 0 if there is none. The age is
+// unknown if the table has no time column, or if maxRouted ignored rows come first. c must come from connectReader.
 func (o *Options) oldestAge(ctx context.Context, c *conn, l *layout) (_ time.Duration, known bool, _ error) {
 	if cmp.Or(l.availableAt, l.createdAt) == nil {
 		return 0, false, nil

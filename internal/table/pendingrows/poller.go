@@ -96,6 +96,7 @@ func (p *Poller) Next(ctx context.Context) ([]Row, error) {
 			return nil, err
 		}
 
+		// The warning is repeated at every 30th failure.
 		if p.failures%30 == failuresBeforeWarning(err) {
 			p.opts.Logger.Warn("cannot poll; retrying", "err", err.Error(), "attempts", p.failures)
 		}
@@ -151,7 +152,7 @@ func (p *Poller) tryNext(ctx context.Context) ([]Row, error) {
 		if p.failingPolls.Recovered(t.name) {
 			p.opts.Logger.Info("polling a table again", "table", t.name.String())
 		}
-		p.turn++
+		p.turn++ // one batch per turn, so that a busy table does not starve the others
 		if len(rows) > 0 {
 			return rows, nil
 		}
@@ -176,6 +177,7 @@ func (p *Poller) prepare(ctx context.Context) (err error) {
 		p.opts.Logger.Warn("the address now leads to another server; reconnecting", "address", p.conn.Login.Address)
 		p.Close()
 	}
+	// The writer has found the primary at another address.
 	if p.primaryMoved.Swap(false) && p.conn != nil {
 		p.Close()
 	}
@@ -276,6 +278,7 @@ func (p *Poller) nextTable() (*table, time.Duration) {
 
 // poll claims at most one batch of a table's rows. If the table's queue is empty, a scan fills it first.
 func (p *Poller) poll(ctx context.Context, t *table) (rows []Row, err error) {
+	// The writer sets outdated when a mark shows that the table was altered.
 	if t.outdated.Swap(false) || t.layout == nil {
 		if err := p.open(ctx, t); err != nil {
 			return nil, err
@@ -296,6 +299,7 @@ func (p *Poller) poll(ctx context.Context, t *table) (rows []Row, err error) {
 			return nil, err
 		}
 	}
+	// The rows stay unpublished in the table until they are marked, so later scans must know to skip them.
 	for _, row := range rows {
 		t.claimed[row.Claim.id] = row.Claim
 	}
@@ -329,6 +333,7 @@ func (p *Poller) open(ctx context.Context, t *table) error {
 // checkForMissedRows looks, from time to time, for rows that this Poller would never publish: those that a rival takes,
 // and those in an unknown state. It returns an error if a rival takes rows to another destination.
 func (p *Poller) checkForMissedRows(ctx context.Context, t *table) error {
+	// First look for a rival; see rivals.go. A read-only run takes no rows from anyone.
 	if !p.opts.ReadOnly && t.announcedOn != p.conn && time.Since(t.rivalsCheckedAt) > refreshInterval {
 		alone, err := t.layout.announce(ctx, p.opts, p.conn)
 		if err != nil {
@@ -358,6 +363,7 @@ func (p *Poller) checkForMissedRows(ctx context.Context, t *table) error {
 		}
 	}
 
+	// Then look for rows in an unknown state. A search that times out is tried again later.
 	began := time.Now()
 	if began.Before(t.nextUnknownCheck) {
 		return nil
@@ -381,8 +387,9 @@ func (p *Poller) checkForMissedRows(ctx context.Context, t *table) error {
 
 // scan replaces the table's queue.
 func (p *Poller) scan(ctx context.Context, t *table) error {
-	// The order of these two calls matters. If it were reversed, the last claim of a draining key could end between them.
-	// The scan would then queue the other rows of that key, but still skip that row.
+	// The order of these two calls matters. Suppose that it were reversed, and the last claim of a draining key ended
+	// between them. The key would stop draining, but that claim would still be in t.claimed. The scan would skip the
+	// claim's row, and queue the later rows of the key ahead of it.
 	stillDraining := p.resumeDrainedKeys(t)
 	t.dropForgottenClaims()
 
@@ -410,7 +417,7 @@ func (p *Poller) scan(ctx context.Context, t *table) error {
 }
 
 // CaughtUp returns a time such that every row that was due by then has been claimed. It also reports whether each table
-// has caught up at least once. Both results leave out the failing tables, which WaitingSince covers.
+// has caught up, in the sense of table.caughtUp. Both results leave out the failing tables, which WaitingSince covers.
 func (p *Poller) CaughtUp() (at time.Time, once bool) {
 	at, once = time.Now(), true
 	anyWaits := p.failingPolls.Len()+p.failingMarks.Len() > 0
@@ -435,7 +442,7 @@ func (p *Poller) Finish(ctx context.Context) (bool, error) {
 		return false, cmp.Or(err, failing[0].halt)
 	}
 
-	// A table whose marks have just succeeded may have further rows.
+	// A table whose marks have just recovered was not polled while they failed, so it may have further rows.
 	if _, caughtUp := p.CaughtUp(); !caughtUp {
 		return false, err
 	}
@@ -443,8 +450,9 @@ func (p *Poller) Finish(ctx context.Context) (bool, error) {
 	return !draining && p.keys.isStalled == nil, err
 }
 
-// Held returns the number of rows that the last scans held back. A row that has become due still counts until its table
-// has caught up again, because it may not have been claimed yet.
+// Held returns the number of rows that the last scans held back, because they or earlier rows of their keys were
+// delayed, leased or locked. A row that has become due still counts until its table has caught up again, because it may
+// not have been claimed yet.
 func (p *Poller) Held() (n int) {
 	for _, t := range p.tables {
 		n += max(t.heldBack, t.heldBackAtCatchUp)

@@ -33,7 +33,7 @@ func (w *writer) drainingKeys(t *table) map[recordKey]bool {
 }
 
 // resumeDrainedKeys ends the draining of the keys that have no row in flight. It returns the other draining keys, which
-// the next scan must hold back. The polling goroutine calls it just before that scan.
+// the next scan must hold back. The polling goroutine calls it just before that scan, and so it may write t.caughtUp.
 func (w *writer) resumeDrainedKeys(t *table) map[recordKey]bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -48,7 +48,8 @@ func (w *writer) resumeDrainedKeys(t *table) map[recordKey]bool {
 		}
 	}
 
-	// Rows are to be published again, so the table has to catch up anew.
+	// A key was draining, so some rows that had been claimed must be claimed again. The table has not caught up until a
+	// later scan has queued them.
 	t.draining, t.caughtUp = maps.Clone(waiting), false
 	return waiting
 }

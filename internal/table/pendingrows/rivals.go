@@ -16,9 +16,9 @@ import (
 // two relays with different destinations would each get a part of the rows, without any error.
 //
 // Pollers announce themselves with user-level locks (GET_LOCK). A *scope* names a set of the table's rows, and has
-// three locks: one for the scope alone, one for the scope and the relay's name, and one for the scope and the relay's
-// destination. If another session holds the first lock, it is a rival. The other two locks show whether the rival has
-// the same name, and the same destination.
+// three locks: one for the scope and the relay's name, one for the scope and the relay's destination, and one for the
+// scope alone. Every poller of the scope asks for that last lock, so another session that holds it is a rival. If the
+// first or the second lock is taken too, the rival has the same name or the same destination.
 
 // The scopes that do not depend on the text of the rules' conditions.
 const (
@@ -166,6 +166,7 @@ func (l *layout) findRival(ctx context.Context, o *Options, c *conn) (found riva
 	for _, scope := range slices.Compact([]string{l.settings.scope(), allRows, someRows}) {
 		holders := l.lockNames(o, scope)
 		for i, lock := range holders {
+			// The result is the ID of the session that holds the lock, or empty if the lock is free or is our own.
 			holders[i] = "NULLIF(IS_USED_LOCK(" + lock + "), CONNECTION_ID())"
 		}
 		rows, err := c.Rows(ctx, statementTimeout, "SELECT "+strings.Join(holders, ", "))
@@ -174,6 +175,8 @@ func (l *layout) findRival(ctx context.Context, o *Options, c *conn) (found riva
 		}
 
 		r := rival{connection: rows[0][2], sameName: rows[0][0] != "", sameDestination: rows[0][1] != ""}
+		// If both pollers have conditions, someRows does not show that they match the same rows. A rival with the same
+		// conditions has already been found under this poller's own scope.
 		r.overlaps = scope != someRows || !l.settings.Ignores
 		if r.connection != "" && (found.connection == "" || r.splitsRows()) {
 			found = r

@@ -10,6 +10,10 @@ import (
 	"outbox-relay/internal/table/rowscan"
 )
 
+// This file decides which unpublished rows may be published now. Taking every due row would reorder a key whose earlier
+// row is delayed, leased or locked. A scan therefore lists the rows in order, and *holds back* each row that is not
+// available, together with the later rows of its key. The other rows form the table's queue.
+
 const (
 	// scanRows is how many IDs the queues of all tables hold together. A scan starts at the head of the index, where
 	// InnoDB has yet to purge the entries of marked rows, so one scan must serve many claims.
@@ -32,7 +36,7 @@ type scanResult struct {
 	lastSortKey    json.RawMessage // the sort key of the last row that was listed
 	hasMore        bool            // there may be rows after lastSortKey
 	heldBack       int             // the rows that are not available, or follow such a row of their key
-	blocker        rowscan.RowID   // the first row that another worker holds, or that could not be read
+	blocker        rowscan.RowID   // the first row that another worker has taken, or that could not be read
 	tooManyBlocked bool            // the scan ended early, because it had no memory for more blocked keys
 	awaitsDisowned bool            // some rows wait for disowned claims; see writer.disownAside
 
@@ -40,8 +44,8 @@ type scanResult struct {
 	stalledRows   map[string]int     // the number of due rows of each stalled topic
 }
 
-// scanner carries out one scan. It keeps the order of each record key by blocking the key at its first row that cannot
-// be published yet. For example, if rows 1 and 3 have key A and row 1 is delayed, the queue contains only row 2.
+// scanner carries out one scan. It *blocks* a key at the key's first row that cannot be published yet. For example, if
+// rows 1 and 3 have key A, row 2 has key B, and row 1 is delayed, the queue contains only row 2.
 type scanner struct {
 	scanResult
 
@@ -57,9 +61,9 @@ type scanner struct {
 	stalledSamples map[recordKey]rowscan.RowID // the first row of each stalled topic
 }
 
-// run scans the table. It scans a second time if the first waiting row of a stalled topic has been corrected or
-// replaced. With their cached keys, such rows would go on waiting, and later rows of their new keys would overtake
-// them.
+// run scans the table. During a stall, someone may correct the stalled rows so that they go to another topic. The cache
+// would still report them as stalled, and later rows of their new keys would overtake them. So run reads the first row
+// of each stalled topic again, and repeats the scan with an empty cache if that row's key has changed.
 func (s *scanner) run(ctx context.Context) (scanResult, error) {
 	if err := s.scanPages(ctx); err != nil {
 		return s.scanResult, err
@@ -152,8 +156,10 @@ func (s *scanner) queueOrHoldBack(row *scannedRow) {
 		if row.availability == due && aside == nil {
 			s.stalledRows[s.keys.stalledTopics[row.key-firstStalled]]++
 		}
-	case aside != nil && aside.key == row.key: // it is already claimed; with another key, it would be claimed again
-	case s.disowned[row.key]:
+	case aside != nil && aside.key == row.key:
+		// The row is already claimed. If its key has changed since that claim, the row was corrected or replaced, and the
+		// cases below treat it as a new row.
+	case s.disowned[row.key]: // see writer.asideClaims
 		s.awaitsDisowned = true
 	case row.availability == due && !blocked:
 		s.queue = append(s.queue, row.id)
@@ -209,6 +215,7 @@ func (s *scanner) listPage(ctx context.Context) (rows []scannedRow, err error) {
 		rows, room = append(rows, row), room-len(id)
 		return nil
 	})
+	// If the query returned as many rows as its limit, or the page ran out of room, further rows may follow.
 	s.hasMore = limit == 0 || room <= 0
 	return rows, err
 }

@@ -39,7 +39,8 @@ func (b *Backlog) recordFirstPending(values map[series]float64, m problem.Measur
 			continue
 		}
 		f := firstPending{written: now.Add(-time.Duration(seconds * float64(time.Second))), seen: now}
-		// A row that was first seen while the relay was behind may only have been waiting for its turn.
+		// The same row counts as staying only if it was first seen after the relay had caught up. While the relay was behind,
+		// the row may only have been waiting for its turn.
 		if old, ok := before[s.table]; ok && f.written.Sub(old.written).Abs() < jitter && old.seen.After(b.behindAt) {
 			f, f.stays = old, true
 		}
@@ -76,6 +77,7 @@ func (b *Backlog) Stale(
 		if time.Since(f.written) < age || ignore(table) {
 			continue
 		}
+		// The row is old, but it has not yet been seen twice since the relay caught up.
 		if !f.stays || !f.seen.After(b.behindAt) {
 			m = min(m, problem.Unmeasured)
 			if caughtUp && b.rounds < 2 {

@@ -13,15 +13,20 @@ import (
 )
 
 // This file keeps a stalled topic from stopping the other topics. Without it, the rows of that topic would use up
-// maxInFlight. So the rows that are already claimed are set aside, and scans avoid the rest: they leave them pending.
+// maxInFlight. So the rows that are already claimed are set aside, and scans leave the topic's other rows pending. In
+// this package, a topic counts as stalled for as long as the function given to Poller.Avoid matches its records.
+//
+// The file ends with the methods that the relay needs when an operator skips the rows of a stalled topic.
 
-// Avoid makes scans leave a row pending if match returns true for its record. It replaces the previous function, and
-// nil avoids no row. match must give the same result for all records of a key.
+// Avoid tells the Poller which records are stalled: scans leave a row pending if match returns true for its record. It
+// replaces the previous function, and nil means that nothing is stalled. match must give the same result for all
+// records of a key.
 func (p *Poller) Avoid(match func(*router.Record) bool) {
 	p.keys.isStalled, p.keys.stalledTopics = match, nil
 	p.keys.invalidateCache()
 
-	// The old queues may lack rows that were avoided until now, and their later rows would overtake those.
+	// The old queues lack the rows that were stalled until now, but may have later rows of the same keys. Those would
+	// overtake the stalled rows, so each table is scanned again.
 	for _, t := range p.tables {
 		t.queue = nil
 		t.nextScan = time.Time{}
@@ -47,9 +52,9 @@ func (f *keyFinder) stalledKey(topic string) recordKey {
 	return min(firstStalled+recordKey(i), firstHash-1)
 }
 
-// SetAside reports that a claimed row waits for a stalled topic. The row stays in flight, but stops counting toward
-// maxInFlight, so the caller must limit the number of such rows with Return. It does not block, and is safe for
-// concurrent use.
+// SetAside stops a claimed row from counting toward maxInFlight, while the row waits for a stalled topic or a postponed
+// mark. The row stays in flight, so the caller must limit the number of stalled rows with Return. SetAside does not
+// block, and is safe for concurrent use.
 func (w *writer) SetAside(c *Claim) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -92,8 +97,9 @@ func (w *writer) disownAside() {
 
 // asideClaims returns, for a scan, the table's claims that are set aside and the keys of the disowned ones.
 //
-// The scan must hold back the rows of those keys until the disowned claims have ended. Otherwise it could run while the
-// claims are being marked, and queue only some of their rows again. A key could then end on an older row.
+// The scan must hold back the rows of those keys until the disowned claims have ended. Otherwise the scan could run
+// while the claims are being marked, and queue only some of their rows again. The last record of a key in Kafka could
+// then be that of an older row.
 func (w *writer) asideClaims(t *table) (claims map[rowscan.RowID]*Claim, disowned map[recordKey]bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -12,6 +12,8 @@ import (
 	"outbox-relay/internal/mysql/sqlname"
 )
 
+// This file builds SQL, and runs none of it. The methods whose names begin with "set" return assignments for an UPDATE.
+
 // token is the value that one Poller writes to locked_by: relay-<hash of the relay's name>-<random>.
 type token string
 
@@ -101,8 +103,8 @@ func (l *layout) filtered(conditions ...string) string {
 	return strings.Join(conditions, " AND ")
 }
 
-// firstUnpublishedSQL returns a query for the first unpublished rows that meet the conditions. It selects each row's sort
-// key, followed by values.
+// firstUnpublishedSQL returns a query for the first unpublished rows that meet the conditions. It selects each row's
+// sort key, followed by values.
 func (l *layout) firstUnpublishedSQL(values, conditions []string, limit int) string {
 	var list, order, branches []string
 	key := l.ordered.KeyExpressions()

@@ -22,13 +22,13 @@ const (
 	busyInterval = 5 * time.Millisecond
 	// maxScanDelay bounds the pause after a slow scan.
 	maxScanDelay = 5 * time.Second
-	// blockedLimit is how long another worker may hold one row before the relay is not ready.
+	// blockedLimit is how long one row may be locked or leased by another worker before the relay is not ready.
 	blockedLimit = time.Minute
 )
 
 // table is the polling state of one table. It belongs to the polling goroutine, except for its last two fields.
 type table struct {
-	scanResult // of the last scan; each claim removes its rows from the queue
+	scanResult // the result of the last scan; each claim removes its rows from the queue
 
 	name             binlog.TableName
 	layout           *layout        // nil until the table has been described, and after a failed poll
@@ -51,12 +51,16 @@ type table struct {
 	printedUpTo    json.RawMessage          // in a read-only run, the sort key after which scans start
 	batchSize      int                      // the number of rows in the next claim
 
-	scanDelay         time.Duration // the pause between the end of the queue and the next scan
-	nextScan          time.Time
-	reachedEnd        bool          // a scan has reached the end of the table, and its queue was claimed
-	caughtUp          bool          // the table has caught up; reset when rows must be found again
+	scanDelay  time.Duration // the pause between the end of the queue and the next scan
+	nextScan   time.Time
+	reachedEnd bool // a scan has reached the end of the table, and its queue was claimed
+
+	// caughtUp is set when finishQueue finds that every due row has been claimed, apart from stalled rows. It stays set
+	// while new rows arrive. It is cleared when rows may have been left behind: by Poller.Avoid, while the table's marks
+	// fail, and when rows must be published again.
+	caughtUp          bool
 	caughtUpAt        time.Time     // every row that was due by then has been claimed
-	stalledSince      time.Time     // caughtUpAt from before rows were avoided; zero while none are
+	stalledSince      time.Time     // caughtUpAt from before scans left stalled rows pending; zero if there are none
 	heldBackAtCatchUp int           // the number of rows that were held back at caughtUpAt
 	blockedBy         rowscan.RowID // the blocker of the last finished queue
 	blockedSince      time.Time     // the start of the first scan that had this blocker
@@ -107,8 +111,9 @@ func (t *table) open(ctx context.Context, o *Options, c *conn, rules *router.Rou
 	return nil
 }
 
-// failsAgain records a failed attempt, and reports whether the previous attempt failed with the same table definition.
-// One failure proves nothing: describing a table takes several statements, and a migration can come between them.
+// failsAgain reports whether the previous attempt also failed, with the same table definition, and records this attempt
+// for the next call. One failure proves nothing: describing a table takes several statements, and a migration can come
+// between them.
 func (t *table) failsAgain(ctx context.Context, c *conn) bool {
 	now, _ := definition(ctx, c, t.name) // empty for a table that is missing or denied
 	again := t.failedDefinition != nil && *t.failedDefinition == now
@@ -116,9 +121,9 @@ func (t *table) failsAgain(ctx context.Context, c *conn) bool {
 	return again
 }
 
-// dropForgottenClaims lets scans list the rows of forgotten claims again. It must be called before a scan opens its
-// read view, and never during the scan. An older view could still show a marked row as unpublished, and the row would
-// be published twice.
+// dropForgottenClaims lets scans list the rows of the claims that writer.Forget has ended. It must be called before a
+// scan opens its read view, and never during the scan. A view that was opened before a row's mark still shows the row
+// as unpublished. Only the entry in t.claimed then keeps the row from being published twice.
 func (t *table) dropForgottenClaims() {
 	maps.DeleteFunc(t.claimed, func(_ rowscan.RowID, c *Claim) bool { return c.forgotten.Load() })
 }
@@ -137,8 +142,8 @@ func (t *table) startQueue(r scanResult, interval time.Duration) {
 	}
 }
 
-// shortenQueue compares the rows that a claim asked for, which are the head of the queue, with those that it obtained. It
-// ends the queue before the first missing row, and reports whether a row was missing.
+// shortenQueue compares the rows that a claim asked for, which are the head of the queue, with those that it obtained.
+// It ends the queue before the first missing row, and reports whether a row was missing.
 //
 // For example, a claim asks for rows 1, 2 and 3, and row 2 is locked. The queue shrinks to row 1, because row 3 may
 // have the key of row 2. The next scan treats row 2 as taken by another worker, and queues row 3 only if its key
@@ -172,8 +177,8 @@ func (t *table) finishQueue() {
 		t.blockedBy, t.blockedSince = t.blocker, t.started
 	}
 
-	// Delayed rows do not keep a table from catching up, because they are not due. Neither do the rows of stalled topics,
-	// but stalledSince keeps the lag growing while they wait.
+	// Delayed rows do not keep a table from catching up, because they are not due. Neither do the rows of stalled topics.
+	// But stalledSince keeps the value that caughtUpAt had before the stall, so that the lag goes on growing.
 	if complete && t.blocker == "" && !t.awaitsDisowned && len(t.stillDraining) == 0 {
 		t.stalledSince = cmp.Or(t.stalledSince, t.caughtUpAt)
 		if len(t.stalledRows) == 0 {

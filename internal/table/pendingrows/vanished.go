@@ -12,6 +12,9 @@ import (
 	"outbox-relay/router"
 )
 
+// This file looks in the binlog for rows that polling would miss. Some applications delete an outbox row right after
+// inserting it, often in the same transaction. The binlog still has that INSERT, but a SELECT never sees the row.
+
 const (
 	// shortLife is the age up to which a deleted row has probably escaped polling. It allows for servers that log commit
 	// times in whole seconds.

@@ -88,8 +88,8 @@ func (w *writer) Settle(c *Claim, failure string) {
 	async.Notify(w.markSignal)
 }
 
-// Forget ends claims without writing to their rows. A row that is still unpublished is polled again. It is safe for
-// concurrent use.
+// Forget ends claims without writing to their rows, and lets scans list those rows again. A row that is still
+// unpublished is then polled again. Forget is safe for concurrent use.
 func (w *writer) Forget(claims ...*Claim) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -198,7 +198,8 @@ func (w *writer) markSettled(ctx context.Context) error {
 	failed := map[*table]bool{}
 	for _, batch := range batches(claims, func(c *Claim) string { return c.failure }) {
 		t := batch[0].table
-		// Marking a later batch would leave only the earlier rows of a key to be published again after a crash.
+		// After a failed batch, the table's later batches wait too. Otherwise a crash could leave the earlier rows of a key
+		// unmarked and its later rows marked, and the key would end on an earlier row when those are published again.
 		if failed[t] {
 			continue
 		}
@@ -223,7 +224,8 @@ func (w *writer) markSettled(ctx context.Context) error {
 // rows of each key unmarked, and publishing those again keeps the key's order.
 //
 // Sorting by age also puts a claim from before a reconnect or an ALTER into an earlier batch than any claim from after
-// it. If the old claim must be published again, its key is then draining before the later rows could be marked.
+// it. If the old claim's row must be published again, its key is then already draining when the writer reaches the
+// key's newer claims, so those stay unmarked too.
 func markingOrder(a, b *Claim) int {
 	return cmp.Or(strings.Compare(b.failure, a.failure), a.claimedAt.Compare(b.claimedAt))
 }
@@ -301,6 +303,7 @@ func ignoreMoved(err error) error {
 // transaction runs f in a transaction on the server where claim was made. It returns errMoved if the primary has
 // another address by now. An error of f is wrapped in a tableError.
 func (w *writer) transaction(ctx context.Context, claim *Claim, f func(*conn) error) (err error) {
+	// The connection is paused between transactions, so that the server does not close it as idle.
 	w.conn.resume()
 	defer func() { w.conn.pause(ctx) }()
 
