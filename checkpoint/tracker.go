@@ -280,7 +280,8 @@ func (t *Tracker) closeLocked(seq uint64) {
 	// an entry. An entry that a Mark covers must not grow, because it has to leave the ring at that mark's AckedThrough.
 	before := t.entryLocked(seq - 1)
 	mayMerge := seq-1 > t.markedSeq && before.lost == nil && before.fromSelect == e.fromSelect
-	if mayMerge && (t.gather || e.empty() && before.empty()) {
+	bothEmpty := e.empty() && before.empty()
+	if mayMerge && (t.gather || bothEmpty) {
 		t.mergeLocked(before, e)
 	}
 }
