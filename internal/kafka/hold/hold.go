@@ -150,9 +150,13 @@ func (h *Holder) Trim() (seqs []uint64, _ error) {
 					return nil, err
 				}
 				h.spool.Pop(&q.records, len(b))
-				if r := decode(name, b); first.Len() == 0 {
+				r := decode(name, b)
+				if first.Len() == 0 {
 					_ = h.spool.Append(&first, b, ignoreLimits) // cannot fail
-				} else if seqs = append(seqs, r.Seq); r.Unframed() {
+					continue
+				}
+				seqs = append(seqs, r.Seq)
+				if r.Unframed() {
 					q.unframed--
 				}
 			}
@@ -364,7 +368,9 @@ func (h *Holder) Next(framing bool, now time.Time) (*Next, error) {
 	}
 
 	for _, q := range h.ready {
-		if q.records.Len() == 0 || framing != (q.unframed > 0) || framing && now.Before(q.topic.schemaRetry) {
+		needsFraming := q.unframed > 0
+		awaitsRetry := framing && now.Before(q.topic.schemaRetry)
+		if q.records.Len() == 0 || needsFraming != framing || awaitsRetry {
 			continue
 		}
 		b, err := h.spool.First(&q.records)

@@ -292,7 +292,8 @@ func (l *Ledger) Forget(lost *gtid.Set) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
-	l.diverged, l.loaded = true, nil
+	l.diverged = true
+	l.loaded = nil
 	l.changes++
 	for _, p := range l.points {
 		p.position.Set = gtid.Minus(p.position.Set, lost)
@@ -327,9 +328,10 @@ func (l *Ledger) SnapshotEnds(seq uint64) {
 // then keep the checkpoint inside the snapshot for as long as the stall lasts, and every restart would repeat those
 // rows.
 func (l *Ledger) passSnapshotLocked(ahead checkpoint.Position) {
-	holdsSnapshotRows := func(p *resumePoint) bool { return p.firstSeq <= l.snapshotEnd }
-	isAcknowledged := l.snapshotEnd > 0 && !ahead.Snapshot.Reading() && !slices.ContainsFunc(l.points, holdsSnapshotRows)
-	if oldest := &l.points[0].position; isAcknowledged && oldest.Snapshot.Reading() {
+	// Once the tracker has passed the snapshot, each of the snapshot's rows is either in Kafka or held.
+	trackerHasPassed := l.snapshotEnd > 0 && !ahead.Snapshot.Reading()
+	someAreHeld := slices.ContainsFunc(l.points, func(p *resumePoint) bool { return p.firstSeq <= l.snapshotEnd })
+	if oldest := &l.points[0].position; trackerHasPassed && !someAreHeld && oldest.Snapshot.Reading() {
 		oldest.Snapshot = ahead.Snapshot
 		l.changes++
 	}
@@ -376,7 +378,9 @@ func (l *Ledger) Progress(server string) Progress {
 	out.Position.Generation = ahead.Generation + l.changes
 
 	// Drop the state that the position has left behind.
-	l.diverged = l.diverged && (len(l.points) > 0 || ahead.InFlight > 0)
+	if len(l.points) == 0 && ahead.InFlight == 0 {
+		l.diverged = false
+	}
 	if l.loaded != nil && out.Position.Set.ContainsSet(l.loaded.Through) {
 		l.loaded = nil
 	}
