@@ -106,8 +106,8 @@ func (b *Backlog) Run(ctx context.Context, interval time.Duration) {
 	defer func() { b.recordFirstPending(nil, problem.Due, time.Now()) }()
 	defer b.disconnect()
 
-	unchanged := 0
-	for failing := false; ctx.Err() == nil; {
+	unchanged, failing := 0, false // both describe the latest measurements
+	for ctx.Err() == nil {
 		started, values := time.Now(), map[series]float64{}
 		err := b.measure(ctx, values)
 		before := b.values.Swap(&values)
@@ -163,7 +163,8 @@ func (b *Backlog) measure(ctx context.Context, values map[series]float64) (err e
 			failed := b.measureTable(ctx, name, m)
 			b.idleTables.RecordVisit(name, failed == nil && m.values[pendingDesc] == 0)
 			if failed != nil {
-				if err = cmp.Or(err, fmt.Errorf("table %s: %w", name, failed)); mysqlconn.Broken(failed) {
+				err = cmp.Or(err, fmt.Errorf("table %s: %w", name, failed))
+				if mysqlconn.Broken(failed) {
 					break
 				}
 			}

@@ -174,11 +174,15 @@ func (l *layout) zoneFinding(ctx context.Context, c *conn) (*checks.Result, erro
 		seconds, _ := strconv.ParseFloat(text, 64) // NULL is 0
 		times[i] = time.Duration(max(min(seconds, 1e9), -1e9)) * time.Second
 	}
-	offset, created, published, early := times[0], times[1], times[2], times[3]
+	offset, createdAge, publishedAge, early := times[0], times[1], times[2], times[3]
 
-	sampled, newest := rows[0][1]+rows[0][2] != "", created
-	if rows[0][1] == "" || rows[0][2] != "" && published < created {
-		newest = published
+	// An age is NULL, which arrives as "", if the table lacks the column or no sampled row has a time in it.
+	hasCreated, hasPublished := rows[0][1] != "", rows[0][2] != ""
+	sampled := hasCreated || hasPublished
+	publishedIsNewer := hasPublished && publishedAge < createdAge
+	smallestAge := createdAge
+	if !hasCreated || publishedIsNewer {
+		smallestAge = publishedAge
 	}
 
 	zone := "the server's time zone"
@@ -192,11 +196,11 @@ func (l *layout) zoneFinding(ctx context.Context, c *conn) (*checks.Result, erro
 
 	// For example, the application writes in UTC+2 and the relay assumes UTC. A new row then has an age of -2 hours.
 	switch stamped := l.stampedInUTC(); {
-	case newest < -zoneSlack && newest > -zoneSpan:
-		f.What += fmt.Sprintf(", but the last rows are dated %s in the future", quote.Span(-newest.Round(time.Minute)))
+	case smallestAge < -zoneSlack && smallestAge > -zoneSpan:
+		f.What += fmt.Sprintf(", but the last rows are dated %s in the future", quote.Span(-smallestAge.Round(time.Minute)))
 	case early > zoneSlack && early < zoneSpan:
 		f.What += fmt.Sprintf(", but a row was published %s before it was created", quote.Span(early.Round(time.Minute)))
-	case offset != 0 && l.Policy.Zone == nil && sampled && newest > zoneSlack:
+	case offset != 0 && l.Policy.Zone == nil && sampled && smallestAge > zoneSlack:
 		f.What += ", and no recent row confirms that the application uses the same zone"
 	case offset != 0 && l.Policy.Zone != nil && stamped != "":
 		f.What += ", but the records' timestamps take " + stamped + " for UTC"
@@ -204,7 +208,7 @@ func (l *layout) zoneFinding(ctx context.Context, c *conn) (*checks.Result, erro
 	default:
 		f.State, f.Steps = checks.OK, nil
 		if sampled {
-			f.What += fmt.Sprintf("; in that zone, the last row is %s old", quote.Span(newest))
+			f.What += fmt.Sprintf("; in that zone, the last row is %s old", quote.Span(smallestAge))
 		}
 	}
 	return f, nil

@@ -76,7 +76,7 @@ func (h *health) recordPollError(err error) {
 func (h *health) recordPoll(tables []*table, troubles []problem.Problem, serverWarning string, loginErr error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	s, held := &h.reader, 0
+	s, heldBack := &h.reader, 0
 	s.LastError = nil
 	s.FailingSince = time.Time{}
 	s.Stale = ""
@@ -87,7 +87,8 @@ func (h *health) recordPoll(tables []*table, troubles []problem.Problem, serverW
 		for topic, n := range t.stalledRows {
 			h.stalledRows[topic] += n
 		}
-		s.Stale, held = cmp.Or(s.Stale, t.blockedReason()), held+t.heldBack
+		heldBack += t.heldBack
+		s.Stale = cmp.Or(s.Stale, t.blockedReason())
 		for _, warning := range [...]*problem.Problem{t.unknownRows, t.indexProblem} {
 			if warning != nil && len(s.Problems) < maxWarnings {
 				s.Problems = append(s.Problems, *warning)
@@ -108,7 +109,7 @@ func (h *health) recordPoll(tables []*table, troubles []problem.Problem, serverW
 	}
 
 	s.Warnings = problem.Lines(s.Problems)
-	h.heldBack.Set(float64(held))
+	h.heldBack.Set(float64(heldBack))
 }
 
 // recordMark records the result of an attempt to mark rows. err is nil after a success.

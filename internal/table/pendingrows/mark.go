@@ -120,7 +120,8 @@ func (l *layout) markOrDelete(ctx context.Context, c *conn, ids []rowscan.RowID,
 	}
 
 	n, err := c.Write(ctx, statements...)
-	if err != nil || o.remove && n == len(ids) {
+	allDeleted := o.remove && n == len(ids)
+	if err != nil || allDeleted {
 		return err
 	}
 
@@ -148,9 +149,9 @@ func (w *writer) markBatch(ctx context.Context, batch []*Claim) error {
 
 	// In two cases, no retry could ever mark the rows: the primary has changed, or a migration has removed the table or a
 	// column of the statement. The rows are then published again.
-	switch {
+	switch maybeMigrated := mysqlconn.TableMissing(err) || mysqlconn.StatementWrong(err); {
 	case errors.Is(err, errMoved):
-	case (mysqlconn.TableMissing(err) || mysqlconn.StatementWrong(err)) && w.tableAltered(ctx, l):
+	case maybeMigrated && w.tableAltered(ctx, l):
 		batch[0].table.outdated.Store(true)
 	default:
 		return err
@@ -202,7 +203,8 @@ func splitByVersion(batch []*Claim, current versions, draining map[recordKey]boo
 		switch version, unpublished := current[claim.id]; {
 		case !unpublished: // someone else has finished or deleted it
 		case version != claim.checksum, claim.key != nullKey && draining[claim.key]:
-			again, draining[claim.key] = append(again, claim), true
+			again = append(again, claim)
+			draining[claim.key] = true
 		default:
 			unchanged = append(unchanged, claim)
 		}

@@ -125,7 +125,8 @@ func (p *Poller) tryNext(ctx context.Context) ([]Row, error) {
 		// Return without rows once before each sleep, and after a second of polls that found nothing. The caller can update
 		// its lag only between two calls.
 		t, wait := p.nextTable()
-		if !p.reportedIdle && (t == nil || time.Since(started) > time.Second) {
+		idle := t == nil || time.Since(started) > time.Second
+		if idle && !p.reportedIdle {
 			p.reportedIdle = true
 			return nil, nil
 		}
@@ -211,7 +212,8 @@ func (p *Poller) refreshTables(ctx context.Context) error {
 	for _, t := range p.tables {
 		known[t.name] = t
 	}
-	p.tables, p.refreshedAt = nil, time.Now()
+	p.tables = nil
+	p.refreshedAt = time.Now()
 	p.tableCount.Store(int64(len(names)))
 	p.failingPolls.Keep(func(name binlog.TableName) bool { return slices.Contains(names, name) })
 	for _, name := range names {
@@ -247,7 +249,8 @@ func (p *Poller) reconnect(ctx context.Context) (err error) {
 	p.refreshedAt = time.Time{}
 	p.keys.invalidateCache()
 	for _, t := range p.tables {
-		t.queue, t.rivalsCheckedAt = nil, time.Time{}
+		t.queue = nil
+		t.rivalsCheckedAt = time.Time{} // the user-level locks ended with the old connection
 	}
 
 	// Scans skip claimed IDs, so an old claim could hide a new row. A stall can last for hours, so the claims that are set
@@ -265,7 +268,8 @@ func (p *Poller) nextTable() (*table, time.Duration) {
 		t := p.tables[p.turn]
 		// Further rows of a table whose marks fail could not be marked either, so its poll is put off.
 		if !t.nextScan.After(now) && p.failingMarks.Has(t.name) {
-			t.nextScan, t.caughtUp = now.Add(p.opts.Interval), false
+			t.nextScan = now.Add(p.opts.Interval)
+			t.caughtUp = false
 		}
 		wait = min(wait, t.nextScan.Sub(now))
 		if wait <= 0 {
@@ -374,7 +378,8 @@ func (p *Poller) checkForMissedRows(ctx context.Context, t *table) error {
 	}
 
 	warned := t.unknownRows != nil
-	t.unknownRows, t.nextUnknownCheck = nil, began.Add(max(unknownCheckInterval, restFactor*time.Since(began)))
+	t.nextUnknownCheck = began.Add(max(unknownCheckInterval, restFactor*time.Since(began)))
+	t.unknownRows = nil
 	if f != nil {
 		t.unknownRows = new(tableWarning(f))
 		if !warned {
@@ -418,19 +423,19 @@ func (p *Poller) scan(ctx context.Context, t *table) error {
 
 // CaughtUp returns a time such that every row that was due by then has been claimed. It also reports whether each table
 // has caught up, in the sense of table.caughtUp. Both results leave out the failing tables, which WaitingSince covers.
-func (p *Poller) CaughtUp() (at time.Time, once bool) {
-	at, once = time.Now(), true
-	anyWaits := p.failingPolls.Len()+p.failingMarks.Len() > 0
+func (p *Poller) CaughtUp() (at time.Time, all bool) {
+	at, all = time.Now(), true
+	anyFailing := p.failingPolls.Len()+p.failingMarks.Len() > 0
 	for _, t := range p.tables {
-		if anyWaits && p.isFailing(t) {
+		if anyFailing && p.isFailing(t) {
 			continue
 		}
-		once = once && t.caughtUp
+		all = all && t.caughtUp
 		if claimed := cmp.Or(t.stalledSince, t.caughtUpAt); claimed.Before(at) {
 			at = claimed
 		}
 	}
-	return at, once
+	return at, all
 }
 
 // Finish waits until every claimed row is marked, and reports whether polling is complete. It returns false if rows

@@ -47,9 +47,10 @@ func (w *writer) resumeDrainedKeys(t *table) map[recordKey]bool {
 			waiting[c.key] = true
 		}
 	}
+	t.draining = maps.Clone(waiting)
 
 	// A key was draining, so some rows that had been claimed must be claimed again. The table has not caught up until a
 	// later scan has queued them.
-	t.draining, t.caughtUp = maps.Clone(waiting), false
+	t.caughtUp = false
 	return waiting
 }

@@ -174,11 +174,13 @@ func (l *layout) findRival(ctx context.Context, o *Options, c *conn) (found riva
 			return rival{}, err
 		}
 
-		r := rival{connection: rows[0][2], sameName: rows[0][0] != "", sameDestination: rows[0][1] != ""}
+		nameHolder, destinationHolder, scopeHolder := rows[0][0], rows[0][1], rows[0][2]
+		r := rival{connection: scopeHolder, sameName: nameHolder != "", sameDestination: destinationHolder != ""}
 		// If both pollers have conditions, someRows does not show that they match the same rows. A rival with the same
 		// conditions has already been found under this poller's own scope.
 		r.overlaps = scope != someRows || !l.settings.Ignores
-		if r.connection != "" && (found.connection == "" || r.splitsRows()) {
+		preferred := found.connection == "" || r.splitsRows()
+		if r.connection != "" && preferred {
 			found = r
 		}
 	}

@@ -203,7 +203,10 @@ func (s *scanner) listPage(ctx context.Context) (rows []scannedRow, err error) {
 
 		s.lastSortKey = l.ordered.KeyOf(s.lastSortKey[:0], values)
 		id, err := l.byID.IDOf(values[idAt:])
-		if c := t.claimed[id]; err != nil || c != nil && c != s.aside[id] {
+		// A claimed row is left out, unless its claim is set aside: such a row may have been corrected since.
+		claim := t.claimed[id]
+		hidden := claim != nil && claim != s.aside[id]
+		if err != nil || hidden {
 			return err
 		}
 
@@ -212,7 +215,8 @@ func (s *scanner) listPage(ctx context.Context) (rows []scannedRow, err error) {
 		if t.contended[id] {
 			row.availability = takenElsewhere
 		}
-		rows, room = append(rows, row), room-len(id)
+		rows = append(rows, row)
+		room -= len(id)
 		return nil
 	})
 	// If the query returned as many rows as its limit, or the page ran out of room, further rows may follow.

@@ -28,7 +28,8 @@ func (b *Backlog) recordFirstPending(values map[series]float64, m problem.Measur
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.latest = m
-	if b.rounds++; m == problem.Due {
+	b.rounds++
+	if m == problem.Due {
 		b.rounds = 0
 	}
 
@@ -42,7 +43,8 @@ func (b *Backlog) recordFirstPending(values map[series]float64, m problem.Measur
 		// The same row counts as staying only if it was first seen after the relay had caught up. While the relay was behind,
 		// the row may only have been waiting for its turn.
 		if old, ok := before[s.table]; ok && f.written.Sub(old.written).Abs() < jitter && old.seen.After(b.behindAt) {
-			f, f.stays = old, true
+			f = old
+			f.stays = true
 		}
 		b.first[s.table] = f
 	}

@@ -76,12 +76,6 @@ func (p *Poller) Return(ctx context.Context, claims []*Claim) {
 	}
 }
 
-// untrackLocked removes a claim from the rows in flight.
-func (w *writer) untrackLocked(c *Claim) {
-	delete(w.inFlight, c)
-	delete(w.aside, c)
-}
-
 // disownAside is called after a reconnect, when the IDs of the claims that are set aside may belong to other rows. It
 // removes those claims from table.claimed, which makes them *disowned*: they are still in flight, but cannot hide a row
 // from a scan.

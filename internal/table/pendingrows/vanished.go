@@ -113,10 +113,12 @@ func (s *VanishedSearch) recordDelete(row *binlog.Row, now commitPoint) {
 		return
 	}
 
-	if born == now || now.micros-born.micros <= shortLife.Microseconds() && s.Lasting(row.Table) {
+	sameTransaction := born == now
+	soonAfter := !sameTransaction && now.micros-born.micros <= shortLife.Microseconds() && s.Lasting(row.Table)
+	if sameTransaction || soonAfter {
 		s.Found = Vanished{
 			Rows: s.Found.Rows + 1, Table: binlog.TableName{Schema: row.Table.Schema, Name: row.Table.Name},
-			At: time.UnixMicro(now.micros), Committed: born != now,
+			At: time.UnixMicro(now.micros), Committed: !sameTransaction,
 		}
 	}
 }

@@ -72,19 +72,27 @@ func (w *writer) track(rows []Row) {
 	}
 }
 
+// untrackLocked removes a claim from the rows in flight.
+func (w *writer) untrackLocked(c *Claim) {
+	delete(w.inFlight, c)
+	delete(w.aside, c)
+}
+
 // Settle queues a row to be marked as published, or as failed if failure is not empty. It does not block, and is safe
 // for concurrent use. If the Poller is read-only or the table cannot record the failure, the row stays as it is, and
 // this Poller does not return it again.
 func (w *writer) Settle(c *Claim, failure string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.opts.ReadOnly || failure != "" && !c.layout.RecordsFailure() {
+	cannotRecordFailure := failure != "" && !c.layout.RecordsFailure()
+	if w.opts.ReadOnly || cannotRecordFailure {
 		// The claim is not forgotten, so scans go on skipping the row.
 		w.untrackLocked(c)
 		async.Notify(w.roomSignal)
 		return
 	}
-	c.failure, w.settled = failure, append(w.settled, c)
+	c.failure = failure
+	w.settled = append(w.settled, c)
 	async.Notify(w.markSignal)
 }
 
