@@ -13,15 +13,15 @@ import (
 
 // compressor keeps the codecs' state between batches. Each codec is created on first use.
 type compressor struct {
-	sink   sink
-	lz4    *lz4.Writer
-	gzip   *gzip.Writer
-	zstd   *zstd.Encoder
-	framed []byte // snappy's output
+	output    boundedWriter
+	lz4       *lz4.Writer
+	gzip      *gzip.Writer
+	zstd      *zstd.Encoder
+	snappyOut []byte // snappy's output
 }
 
-// sink collects a codec's output, and fails once that is larger than the input.
-type sink struct {
+// boundedWriter collects a codec's output, and fails once that is larger than the input.
+type boundedWriter struct {
 	buf   []byte
 	limit int // of buf
 }
@@ -29,7 +29,7 @@ type sink struct {
 var errNotSmaller = errors.New("it does not get smaller")
 
 // Write implements io.Writer.
-func (s *sink) Write(b []byte) (int, error) {
+func (s *boundedWriter) Write(b []byte) (int, error) {
 	if len(s.buf)+len(b) > s.limit {
 		return 0, errNotSmaller
 	}
@@ -40,7 +40,7 @@ func (s *sink) Write(b []byte) (int, error) {
 // append appends src, compressed in Kafka's format. If that is not smaller, it appends src unchanged and returns false.
 func (c *compressor) append(dst, src []byte, codec sarama.CompressionCodec) ([]byte, bool) {
 	from := len(dst)
-	c.sink.limit = from + len(src)
+	c.output.limit = from + len(src)
 	var err error
 	switch codec {
 	case sarama.CompressionLZ4:
@@ -50,8 +50,8 @@ func (c *compressor) append(dst, src []byte, codec sarama.CompressionCodec) ([]b
 	case sarama.CompressionGZIP:
 		dst, err = c.appendGzip(dst, src)
 	case sarama.CompressionSnappy:
-		c.framed = xerial.Encode(c.framed[:0], src)
-		dst = append(dst, c.framed...)
+		c.snappyOut = xerial.Encode(c.snappyOut[:0], src)
+		dst = append(dst, c.snappyOut...)
 	default:
 		err = errNotSmaller
 	}
@@ -68,29 +68,29 @@ func (c *compressor) appendLZ4(dst, src []byte) ([]byte, error) {
 			return dst, err
 		}
 	}
-	return c.through(c.lz4, dst, src)
+	return c.appendStreamed(c.lz4, dst, src)
 }
 
 func (c *compressor) appendGzip(dst, src []byte) ([]byte, error) {
 	if c.gzip == nil {
 		c.gzip = gzip.NewWriter(nil)
 	}
-	return c.through(c.gzip, dst, src)
+	return c.appendStreamed(c.gzip, dst, src)
 }
 
-// through appends src as compressed by a streaming codec.
-func (c *compressor) through(codec interface {
+// appendStreamed appends src as compressed by a streaming codec.
+func (c *compressor) appendStreamed(codec interface {
 	io.WriteCloser
 	Reset(io.Writer)
 }, dst, src []byte,
 ) ([]byte, error) {
-	c.sink.buf = dst
-	codec.Reset(&c.sink)
+	c.output.buf = dst
+	codec.Reset(&c.output)
 	_, err := codec.Write(src)
-	if closed := codec.Close(); err == nil {
-		err = closed
+	if closeErr := codec.Close(); err == nil {
+		err = closeErr
 	}
-	dst, c.sink.buf = c.sink.buf, nil
+	dst, c.output.buf = c.output.buf, nil
 	return dst, err
 }
 

@@ -11,15 +11,15 @@ const (
 	apiKey = 0
 	// Versions of Produce. 3 has record batches, 5 adds the log start offset to the response, 8 names rejected records
 	// (KIP-467), 9 is flexible (KIP-482) and 10 names a new leader (KIP-951).
-	versionOldest   = 3
-	versionStart    = 5
-	versionErrors   = 8
-	versionFlexible = 9
-	versionNewest   = 10
+	versionOldest       = 3
+	versionLogStart     = 5
+	versionRecordErrors = 8
+	versionFlexible     = 9
+	versionNewest       = 10
 
 	batchCRC = 17 // offset of a batch's checksum, which covers everything after it
-	// maxKept is the size of the largest buffer that is reused.
-	maxKept = 2 << 20
+	// maxReusedBuffer is the size of the largest buffer that is reused.
+	maxReusedBuffer = 2 << 20
 )
 
 // VersionByID is the version that names topics by id (KIP-516). It is not for transactions: from version 12 on, brokers
@@ -36,8 +36,8 @@ func VersionFor(newest int16) (int16, bool) {
 	switch {
 	case newest >= versionNewest:
 		return versionNewest, true
-	case newest >= versionErrors:
-		return versionErrors, true // 9 adds only the flexible encoding
+	case newest >= versionRecordErrors:
+		return versionRecordErrors, true // 9 adds only the flexible encoding
 	}
 	return newest, newest >= versionOldest
 }
@@ -83,14 +83,14 @@ type Batch struct {
 // Call Begin, then Topic for each topic, then End. After each Topic, call BeginBatch, Record for each record, and
 // EndBatch for each of its partitions.
 type Encoder struct {
-	out      []byte // the request
-	raw      []byte // the batch's records before compression
-	flexible bool
-	byID     bool
-	batch    Batch
-	at       int   // offset of the batch in out
-	offset   int64 // offset delta of the next record
-	codecs   compressor
+	out         []byte // the request
+	raw         []byte // the batch's records before compression
+	flexible    bool
+	byID        bool
+	batch       Batch
+	batchStart  int   // offset of the batch in out
+	offsetDelta int64 // offset delta of the next record
+	codecs      compressor
 }
 
 // Begin starts a request and invalidates the previous one.
@@ -105,10 +105,10 @@ func (e *Encoder) Begin(h Head) {
 	b = binary.BigEndian.AppendUint16(b, uint16(len(h.ClientID)))
 	b = append(b, h.ClientID...)
 	e.out = b
-	e.tags()
+	e.appendNoTags()
 	switch {
 	case h.TransactionalID != nil:
-		e.string(*h.TransactionalID)
+		e.appendString(*h.TransactionalID)
 	case e.flexible:
 		e.out = append(e.out, 0)
 	default:
@@ -116,28 +116,28 @@ func (e *Encoder) Begin(h Head) {
 	}
 	e.out = append(e.out, 0xff, 0xff) // acks=all
 	e.out = binary.BigEndian.AppendUint32(e.out, uint32(h.TimeoutMillis))
-	e.count(h.Topics)
+	e.appendCount(h.Topics)
 }
 
 // Topic starts a topic with the given number of batches. A topic may appear only once in a request. Under
 // [VersionByID], name is the 16 bytes of the topic's id, and so is the key of the response's Blocks.
 func (e *Encoder) Topic(name string, batches int, first bool) {
 	if !first {
-		e.tags() // of the previous topic
+		e.appendNoTags() // of the previous topic
 	}
 	if e.byID {
 		e.out = append(e.out, name...)
 	} else {
-		e.string(name)
+		e.appendString(name)
 	}
-	e.count(batches)
+	e.appendCount(batches)
 }
 
 // BeginBatch starts a partition's batch.
 func (e *Encoder) BeginBatch(b Batch) {
-	e.batch, e.offset = b, 0
+	e.batch, e.offsetDelta = b, 0
 	e.out = binary.BigEndian.AppendUint32(e.out, uint32(b.Partition))
-	e.at = len(e.out)
+	e.batchStart = len(e.out)
 	if b.Codec == sarama.CompressionNone {
 		e.out = append(e.out, make([]byte, e.lengthRoom()+BatchHeader)...)
 		e.out = grown(e.out, b.Size)
@@ -161,13 +161,13 @@ func (e *Encoder) Record(millisDelta int64, fields []byte) {
 	if e.batch.Codec == sarama.CompressionNone {
 		dst = &e.out
 	}
-	b := binary.AppendVarint(*dst, int64(bodySize(len(fields), millisDelta, e.offset)))
+	b := binary.AppendVarint(*dst, int64(bodySize(len(fields), millisDelta, e.offsetDelta)))
 	b = append(b, 0) // attributes
 	b = binary.AppendVarint(b, millisDelta)
-	b = binary.AppendVarint(b, e.offset)
+	b = binary.AppendVarint(b, e.offsetDelta)
 	b = append(b, fields...)
 	*dst = b
-	e.offset++
+	e.offsetDelta++
 }
 
 // EndBatch ends the batch. It stays uncompressed if compression would not shrink it, so it never exceeds its
@@ -176,7 +176,7 @@ func (e *Encoder) EndBatch() {
 	room := e.lengthRoom()
 	codec := e.batch.Codec
 	if codec != sarama.CompressionNone {
-		if len(e.raw) > maxKept { // growing in steps would copy it repeatedly
+		if len(e.raw) > maxReusedBuffer { // growing in steps would copy it repeatedly
 			e.out = grown(e.out, room+BatchHeader+len(e.raw))
 		}
 		e.out = append(e.out, make([]byte, room+BatchHeader)...)
@@ -186,19 +186,19 @@ func (e *Encoder) EndBatch() {
 			codec = sarama.CompressionNone
 		}
 	}
-	b := e.out[e.at+room:]
-	e.header(b, codec)
+	b := e.out[e.batchStart+room:]
+	e.putBatchHeader(b, codec)
 	if !e.flexible {
-		binary.BigEndian.PutUint32(e.out[e.at:], uint32(len(b)))
+		binary.BigEndian.PutUint32(e.out[e.batchStart:], uint32(len(b)))
 		return
 	}
-	n := binary.PutUvarint(e.out[e.at:], uint64(len(b)+1))
-	e.out = e.out[:e.at+n+copy(e.out[e.at+n:], b)]
-	e.tags()
+	n := binary.PutUvarint(e.out[e.batchStart:], uint64(len(b)+1))
+	e.out = e.out[:e.batchStart+n+copy(e.out[e.batchStart+n:], b)]
+	e.appendNoTags()
 }
 
-// header writes the header of batch b.
-func (e *Encoder) header(b []byte, codec sarama.CompressionCodec) {
+// putBatchHeader writes the header of batch b.
+func (e *Encoder) putBatchHeader(b []byte, codec sarama.CompressionCodec) {
 	be, h := binary.BigEndian, &e.batch
 	be.PutUint64(b, 0) // base offset, assigned by the broker
 	be.PutUint32(b[8:], uint32(len(b)-12))
@@ -221,32 +221,32 @@ func (e *Encoder) header(b []byte, codec sarama.CompressionCodec) {
 
 // End returns the request, whose correlation id is left for the Pipe to set. It is valid until the next Begin.
 func (e *Encoder) End() []byte {
-	e.tags() // of the last topic
-	e.tags() // of the request
+	e.appendNoTags() // of the last topic
+	e.appendNoTags() // of the request
 	binary.BigEndian.PutUint32(e.out, uint32(len(e.out)-4))
 	return e.out
 }
 
 // Forget frees the buffers that an unusually large request needed.
 func (e *Encoder) Forget() {
-	if cap(e.out) > maxKept {
+	if cap(e.out) > maxReusedBuffer {
 		e.out = nil
 	}
-	if cap(e.raw) > maxKept {
+	if cap(e.raw) > maxReusedBuffer {
 		e.raw = nil
 	}
-	if cap(e.codecs.framed) > maxKept {
-		e.codecs.framed = nil
+	if cap(e.codecs.snappyOut) > maxReusedBuffer {
+		e.codecs.snappyOut = nil
 	}
 }
 
-func (e *Encoder) tags() {
+func (e *Encoder) appendNoTags() {
 	if e.flexible {
 		e.out = append(e.out, 0)
 	}
 }
 
-func (e *Encoder) count(n int) {
+func (e *Encoder) appendCount(n int) {
 	if e.flexible {
 		e.out = binary.AppendUvarint(e.out, uint64(n+1))
 		return
@@ -254,7 +254,7 @@ func (e *Encoder) count(n int) {
 	e.out = binary.BigEndian.AppendUint32(e.out, uint32(n))
 }
 
-func (e *Encoder) string(s string) {
+func (e *Encoder) appendString(s string) {
 	if e.flexible {
 		e.out = binary.AppendUvarint(e.out, uint64(len(s)+1))
 	} else {

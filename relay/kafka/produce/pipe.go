@@ -42,16 +42,16 @@ type Pipe struct {
 	conn      net.Conn
 	version   int16
 	login     Login
-	lost      func()    // called once when the connection ends, before the requests fail
-	id        int32     // correlation id of the last request; owned by Send
-	until     time.Time // when to log in again; owned by Renew, or by the reader while pausing
-	written   atomic.Int64
+	onEnd     func()    // called once when the connection ends, before the requests fail
+	lastID    int32     // correlation id of the last request; owned by Send
+	loginAt   time.Time // when to log in again; owned by Renew, or by the reader while loginDone
+	lastWrite atomic.Int64
 	writeSize int // owned by Send
 
-	mu      sync.Mutex
-	waiting []request
-	pausing chan struct{} // not nil while the reader is asked to log in; closed when it has
-	err     error         // why the connection ended
+	mu        sync.Mutex
+	inFlight  []request
+	loginDone chan struct{} // not nil while the reader is asked to log in; closed when it has
+	err       error         // why the connection ended
 }
 
 // request is a request that awaits its response.
@@ -61,10 +61,10 @@ type request struct {
 	done    Done
 }
 
-// NewPipe takes over an open, idle connection for requests of the given version. lost is called when the connection
+// NewPipe takes over an open, idle connection for requests of the given version. onEnd is called when the connection
 // ends.
-func NewPipe(conn net.Conn, version int16, login Login, lost func()) (*Pipe, error) {
-	p := &Pipe{conn: conn, version: version, login: login, lost: lost, until: login.LogInAt(), writeSize: minWrite}
+func NewPipe(conn net.Conn, version int16, login Login, onEnd func()) (*Pipe, error) {
+	p := &Pipe{conn: conn, version: version, login: login, onEnd: onEnd, loginAt: login.LogInAt(), writeSize: minWrite}
 	if err := conn.SetDeadline(time.Time{}); err != nil {
 		return nil, err
 	}
@@ -76,31 +76,31 @@ func (p *Pipe) Version() int16 { return p.version }
 
 // Run reads responses until the connection ends.
 func (p *Pipe) Run() {
-	err := p.read()
+	err := p.readResponses()
 	p.mu.Lock()
 	p.err = err
-	waiting, pausing := p.waiting, p.pausing
-	p.waiting, p.pausing = nil, nil
+	inFlight, loginDone := p.inFlight, p.loginDone
+	p.inFlight, p.loginDone = nil, nil
 	p.mu.Unlock()
-	p.lost()
-	if pausing != nil {
-		close(pausing)
+	p.onEnd()
+	if loginDone != nil {
+		close(loginDone)
 	}
-	for _, r := range waiting {
+	for _, r := range inFlight {
 		r.done(nil, err)
 	}
 }
 
 // Renew re-authenticates if that is due, after waiting for the responses in flight. Call it before Send.
 func (p *Pipe) Renew() {
-	if !p.until.IsZero() && !time.Now().Before(p.until) {
-		p.logIn()
+	if !p.loginAt.IsZero() && !time.Now().Before(p.loginAt) {
+		p.requestLogin()
 	}
 }
 
 // LastWrite returns when part of a request was last written, or zero if none was.
 func (p *Pipe) LastWrite() time.Time {
-	if at := p.written.Load(); at != 0 {
+	if at := p.lastWrite.Load(); at != 0 {
 		return time.Unix(0, at)
 	}
 	return time.Time{}
@@ -109,8 +109,8 @@ func (p *Pipe) LastWrite() time.Time {
 // Send writes a request from an Encoder and returns when it is written. done is called exactly once, possibly before
 // Send returns.
 func (p *Pipe) Send(frame []byte, done Done) {
-	p.id++
-	binary.BigEndian.PutUint32(frame[8:], uint32(p.id))
+	p.lastID++
+	binary.BigEndian.PutUint32(frame[8:], uint32(p.lastID))
 	version := p.version
 	if version >= VersionByID {
 		version = int16(binary.BigEndian.Uint16(frame[6:]))
@@ -121,7 +121,7 @@ func (p *Pipe) Send(frame []byte, done Done) {
 		done(nil, err)
 		return
 	}
-	p.waiting = append(p.waiting, request{p.id, version, done})
+	p.inFlight = append(p.inFlight, request{p.lastID, version, done})
 	p.mu.Unlock()
 	for len(frame) > 0 {
 		begun := time.Now()
@@ -131,14 +131,14 @@ func (p *Pipe) Send(frame []byte, done Done) {
 			return
 		}
 		now := time.Now()
-		p.written.Store(now.UnixNano())
-		p.adapt(n, now.Sub(begun))
+		p.lastWrite.Store(now.UnixNano())
+		p.adaptWriteSize(n, now.Sub(begun))
 		frame = frame[n:]
 	}
 }
 
-// adapt adjusts the write size to the duration of the last write.
-func (p *Pipe) adapt(n int, took time.Duration) {
+// adaptWriteSize adjusts the write size to the duration of the last write.
+func (p *Pipe) adaptWriteSize(n int, took time.Duration) {
 	switch {
 	case took > time.Second:
 		p.writeSize = max(p.writeSize/2, minWrite)
@@ -147,34 +147,34 @@ func (p *Pipe) adapt(n int, took time.Duration) {
 	}
 }
 
-// logIn asks the reader to log in once nothing is in flight, and waits for that.
-func (p *Pipe) logIn() {
-	pausing := make(chan struct{})
+// requestLogin asks the reader to log in once nothing is in flight, and waits for that.
+func (p *Pipe) requestLogin() {
+	loginDone := make(chan struct{})
 	p.mu.Lock()
 	if p.err != nil {
 		p.mu.Unlock()
 		return
 	}
-	p.pausing = pausing
-	if len(p.waiting) == 0 {
+	p.loginDone = loginDone
+	if len(p.inFlight) == 0 {
 		_ = p.conn.SetReadDeadline(time.Unix(1, 0)) // wakes the reader
 	}
 	p.mu.Unlock()
-	<-pausing
+	<-loginDone
 }
 
-// read reads responses until an error occurs.
-func (p *Pipe) read() error {
+// readResponses reads responses until an error occurs.
+func (p *Pipe) readResponses() error {
 	in := bufio.NewReaderSize(p.conn, 4<<10)
 	var frame []byte
 	for {
-		if p.due() {
-			if err := p.pause(); err != nil {
+		if p.loginDue() {
+			if err := p.logInFromReader(); err != nil {
 				return err
 			}
 		}
 		head, err := in.Peek(4)
-		if errors.Is(err, os.ErrDeadlineExceeded) && in.Buffered() == 0 && p.due() {
+		if errors.Is(err, os.ErrDeadlineExceeded) && in.Buffered() == 0 && p.loginDue() {
 			continue
 		}
 		if err != nil {
@@ -195,7 +195,7 @@ func (p *Pipe) read() error {
 		if err := p.deliver(frame); err != nil {
 			return err
 		}
-		if n > maxKept {
+		if n > maxReusedBuffer {
 			frame = nil
 		}
 	}
@@ -205,47 +205,47 @@ func (p *Pipe) read() error {
 func (p *Pipe) deliver(frame []byte) error {
 	id := int32(binary.BigEndian.Uint32(frame))
 	p.mu.Lock()
-	if len(p.waiting) == 0 || p.waiting[0].id != id {
+	if len(p.inFlight) == 0 || p.inFlight[0].id != id {
 		p.mu.Unlock()
 		return fmt.Errorf("%w: unexpected correlation id %d", ErrMalformed, id)
 	}
-	done, version := p.waiting[0].done, p.waiting[0].version
+	done, version := p.inFlight[0].done, p.inFlight[0].version
 	p.mu.Unlock()
 	resp, err := parse(frame[4:], version)
 	if err != nil {
 		return err
 	}
 	p.mu.Lock()
-	n := copy(p.waiting, p.waiting[1:])
-	p.waiting[n] = request{}
-	p.waiting = p.waiting[:n]
+	n := copy(p.inFlight, p.inFlight[1:])
+	p.inFlight[n] = request{}
+	p.inFlight = p.inFlight[:n]
 	p.mu.Unlock()
 	done(resp, nil)
 	return nil
 }
 
-// due reports whether the reader should log in now.
-func (p *Pipe) due() bool {
+// loginDue reports whether the reader should log in now.
+func (p *Pipe) loginDue() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.pausing != nil && len(p.waiting) == 0
+	return p.loginDone != nil && len(p.inFlight) == 0
 }
 
-// pause logs in, which reads from the connection, and then lets Renew return.
-func (p *Pipe) pause() error {
+// logInFromReader logs in, which reads from the connection, and then lets Renew return.
+func (p *Pipe) logInFromReader() error {
 	if err := p.conn.SetReadDeadline(time.Time{}); err != nil {
 		return err
 	}
 	if err := p.login.LogIn(); err != nil {
 		return err
 	}
-	p.until = p.login.LogInAt()
+	p.loginAt = p.login.LogInAt()
 	if err := p.conn.SetDeadline(time.Time{}); err != nil { // clears the login's deadlines
 		return err
 	}
 	p.mu.Lock()
-	close(p.pausing)
-	p.pausing = nil
+	close(p.loginDone)
+	p.loginDone = nil
 	p.mu.Unlock()
 	return nil
 }

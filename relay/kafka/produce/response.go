@@ -14,17 +14,17 @@ var ErrMalformed = errors.New("malformed produce response")
 
 // parse decodes the part of a response after its correlation id.
 func parse(b []byte, version int16) (*sarama.ProduceResponse, error) {
-	d := decoder{b: b, flexible: version >= versionFlexible}
+	d := decoder{rest: b, flexible: version >= versionFlexible}
 	resp := &sarama.ProduceResponse{Version: version, Blocks: map[string]map[int32]*sarama.ProduceResponseBlock{}}
 	d.tags(nil) // of the header
 	for range d.count() {
-		if d.bad {
+		if d.malformed {
 			break
 		}
 		name := d.topic(version)
 		parts := make(map[int32]*sarama.ProduceResponseBlock)
 		for range d.count() {
-			if d.bad {
+			if d.malformed {
 				break
 			}
 			index := int32(d.u32())
@@ -32,7 +32,7 @@ func parse(b []byte, version int16) (*sarama.ProduceResponse, error) {
 		}
 		d.tags(nil)
 		if name == nil {
-			d.bad = true
+			d.malformed = true
 			break
 		}
 		resp.Blocks[*name] = parts
@@ -43,17 +43,17 @@ func parse(b []byte, version int16) (*sarama.ProduceResponse, error) {
 			resp.NodeEndpoints = d.endpoints()
 		}
 	})
-	if d.bad || len(d.b) > 0 {
-		return nil, fmt.Errorf("%w of version %d: %d bytes, %d left over", ErrMalformed, version, len(b), len(d.b))
+	if d.malformed || len(d.rest) > 0 {
+		return nil, fmt.Errorf("%w of version %d: %d bytes, %d left over", ErrMalformed, version, len(b), len(d.rest))
 	}
 	return resp, nil
 }
 
-// decoder reads a response's fields in order. After an error it sets bad and returns zero values.
+// decoder reads a response's fields in order. After an error it sets malformed and returns zero values.
 type decoder struct {
-	b        []byte
-	flexible bool
-	bad      bool
+	rest      []byte
+	flexible  bool
+	malformed bool
 }
 
 // topic reads the name or the id of a topic.
@@ -71,15 +71,15 @@ func (d *decoder) block(version int16) *sarama.ProduceResponseBlock {
 	if millis := int64(d.u64()); millis >= 0 {
 		b.Timestamp = time.UnixMilli(millis)
 	}
-	if version >= versionStart {
+	if version >= versionLogStart {
 		b.StartOffset = int64(d.u64())
 	}
-	if version >= versionErrors {
+	if version >= versionRecordErrors {
 		for range d.count() {
-			if d.bad {
+			if d.malformed {
 				break
 			}
-			index, text := int32(d.u32()), d.text()
+			index, text := int32(d.u32()), d.stringBytes()
 			d.tags(nil)
 			if len(b.RecordErrors) == 0 || index < b.RecordErrors[0].BatchIndex {
 				b.RecordErrors = []sarama.ProduceResponseRecordError{{BatchIndex: index, BatchIndexErrorMessage: stringOf(text)}}
@@ -98,7 +98,7 @@ func (d *decoder) block(version int16) *sarama.ProduceResponseBlock {
 
 func (d *decoder) endpoints() (nodes []*sarama.ProduceResponseNodeEndpoint) {
 	for range d.count() {
-		if d.bad {
+		if d.malformed {
 			break
 		}
 		n := &sarama.ProduceResponseNodeEndpoint{NodeID: int32(d.u32())}
@@ -116,13 +116,13 @@ var zeros [8]byte
 
 // take returns the next n bytes, or zeros if fewer are left.
 func (d *decoder) take(n int) []byte {
-	if n < 0 || n > len(d.b) || d.bad {
-		d.bad = true
-		d.b = nil
+	if n < 0 || n > len(d.rest) || d.malformed {
+		d.malformed = true
+		d.rest = nil
 		return zeros[:min(max(n, 0), len(zeros))]
 	}
-	b := d.b[:n]
-	d.b = d.b[n:]
+	b := d.rest[:n]
+	d.rest = d.rest[n:]
 	return b
 }
 
@@ -131,12 +131,12 @@ func (d *decoder) u32() uint32 { return binary.BigEndian.Uint32(d.take(4)) }
 func (d *decoder) u64() uint64 { return binary.BigEndian.Uint64(d.take(8)) }
 
 func (d *decoder) uvarint() uint64 {
-	v, n := binary.Uvarint(d.b)
+	v, n := binary.Uvarint(d.rest)
 	if n <= 0 || v > 1<<31 {
-		d.bad, d.b = true, nil
+		d.malformed, d.rest = true, nil
 		return 0
 	}
-	d.b = d.b[n:]
+	d.rest = d.rest[n:]
 	return v
 }
 
@@ -148,17 +148,17 @@ func (d *decoder) count() int {
 	} else {
 		n = int(int32(d.u32()))
 	}
-	if n > len(d.b) {
-		d.bad, d.b = true, nil
+	if n > len(d.rest) {
+		d.malformed, d.rest = true, nil
 	}
-	if d.bad {
+	if d.malformed {
 		return 0
 	}
 	return max(n, 0)
 }
 
 // string reads a nullable string.
-func (d *decoder) string() *string { return stringOf(d.text()) }
+func (d *decoder) string() *string { return stringOf(d.stringBytes()) }
 
 func stringOf(b []byte) *string {
 	if b == nil {
@@ -168,19 +168,19 @@ func stringOf(b []byte) *string {
 	return &s
 }
 
-// text reads a string's bytes, or nil for null.
-func (d *decoder) text() []byte {
+// stringBytes reads a string's bytes, or nil for null.
+func (d *decoder) stringBytes() []byte {
 	n := 0
 	if d.flexible {
 		n = int(d.uvarint()) - 1
 	} else {
 		n = int(int16(d.u16()))
 	}
-	if n < 0 || d.bad {
+	if n < 0 || d.malformed {
 		return nil
 	}
 	b := d.take(n)
-	if d.bad {
+	if d.malformed {
 		return nil
 	}
 	return b[:n:n]
@@ -193,17 +193,17 @@ func (d *decoder) tags(known func(tag uint64, field *decoder)) {
 		return
 	}
 	for range d.uvarint() {
-		if d.bad {
+		if d.malformed {
 			return
 		}
 		tag := d.uvarint()
-		field := decoder{b: d.take(int(d.uvarint())), flexible: true}
-		if d.bad {
+		field := decoder{rest: d.take(int(d.uvarint())), flexible: true}
+		if d.malformed {
 			return
 		}
 		if known != nil {
 			known(tag, &field)
-			d.bad = d.bad || field.bad
+			d.malformed = d.malformed || field.malformed
 		}
 	}
 }
