@@ -1,12 +1,12 @@
 package kafka
 
 const (
-	minChunk = 4 << 10
-	maxChunk = 64 << 10 // unless one record needs more
-	// chunkClasses counts the sizes 4 KiB, 8 KiB and so on up to largestChunk. A larger chunk holds one record and is not
-	// reused.
-	chunkClasses = 9
-	largestChunk = minChunk << (chunkClasses - 1) // 1 MiB
+	minChunk      = 4 << 10
+	maxGrownChunk = 64 << 10 // unless one record needs more
+	// chunkClasses counts the sizes 4 KiB, 8 KiB and so on up to maxReusedChunk. A larger chunk holds one record and is
+	// not reused.
+	chunkClasses   = 9
+	maxReusedChunk = minChunk << (chunkClasses - 1) // 1 MiB
 )
 
 // chunks allocates and accounts for the memory in which records wait. Publisher.mu guards it, and all its methods need
@@ -19,12 +19,12 @@ type chunks struct {
 	free      [chunkClasses][][]byte
 }
 
-// get returns an empty chunk of at least n bytes. size is the preferred capacity, capped at maxChunk.
+// get returns an empty chunk of at least n bytes. size is the preferred capacity, capped at maxGrownChunk.
 func (c *chunks) get(n, size int) []byte {
 	room := n
-	if n <= largestChunk {
+	if n <= maxReusedChunk {
 		var class int
-		class, room = classOf(max(n, min(size, maxChunk)))
+		class, room = classOf(max(n, min(size, maxGrownChunk)))
 		if len(c.free[class]) > 0 {
 			c.used += int64(room)
 			return c.pop(class)
@@ -46,7 +46,7 @@ func (c *chunks) exact(n int) []byte {
 // put frees a chunk. Nothing may still point into it.
 func (c *chunks) put(b []byte) {
 	c.used -= int64(cap(b))
-	if cap(b) > largestChunk || c.used+c.kept+int64(cap(b)) > c.limit {
+	if cap(b) > maxReusedChunk || c.used+c.kept+int64(cap(b)) > c.limit {
 		return
 	}
 	if class, size := classOf(cap(b)); size == cap(b) {

@@ -5,18 +5,18 @@ import "testing"
 // Memory that is given up for other sizes is not held by the lists any more.
 func TestDroppedChunksAreLetGo(t *testing.T) {
 	t.Parallel()
-	c := chunks{limit: 8 * largestChunk}
+	c := chunks{limit: 8 * maxReusedChunk}
 	take := func(n, size int) (out [][]byte) {
 		for range n {
 			out = append(out, c.get(size, 0))
 		}
 		return out
 	}
-	for _, b := range take(8, largestChunk) {
+	for _, b := range take(8, maxReusedChunk) {
 		c.put(b)
 	}
-	take(4, largestChunk)
-	take(4, largestChunk+1) // there is no room beside them for the four that are left
+	take(4, maxReusedChunk)
+	take(4, maxReusedChunk+1) // there is no room beside them for the four that are left
 	if c.kept != 0 {
 		t.Errorf("%d bytes are kept", c.kept)
 	}

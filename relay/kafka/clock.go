@@ -111,15 +111,15 @@ func (p *Publisher) checkRequestsLocked(now time.Time) bool {
 			}
 
 			silent := false
-			if s.opening != nil {
+			if s.dialing != nil {
 				busy = true
-				silent = now.Sub(s.openingAt) >= staleAfter
+				silent = now.Sub(s.dialedAt) >= staleAfter
 			}
 			for i, r := range s.requests {
 				busy = true
 				// Responses arrive in order, so only the oldest request can be overdue.
-				if i == 0 && r.overdueLocked(now) {
-					s.cutOverdueLocked(r.link)
+				if i == 0 && r.timedOutLocked(now) {
+					s.closeTimedOutLocked(r.link)
 				}
 				if r.sentAt.IsZero() || now.Sub(r.sentAt) < staleAfter {
 					continue
@@ -168,9 +168,9 @@ func (p *Publisher) abandonUnlessAllowed(now time.Time) {
 	}
 }
 
-// overdueLocked reports whether a connection's oldest request has timed out. Writing a large request may take longer,
+// timedOutLocked reports whether a connection's oldest request has timed out. Writing a large request may take longer,
 // as long as it makes progress.
-func (r *request) overdueLocked(now time.Time) bool {
+func (r *request) timedOutLocked(now time.Time) bool {
 	timeout := responseTimeout<<r.sender.timeouts + r.sender.extraTimeout
 	if now.Sub(r.sender.pausedUntil) <= timeout { // a throttling broker does not read the connection until then
 		return false
@@ -179,12 +179,12 @@ func (r *request) overdueLocked(now time.Time) bool {
 		now.Sub(r.pipe.LastWrite()) > timeout
 }
 
-// cutOverdueLocked cuts a connection whose oldest request is overdue. The timeout doubles until a response arrives,
+// closeTimedOutLocked cuts a connection whose oldest request is overdue. The timeout doubles until a response arrives,
 // because the bytes may be crossing a slow link beyond a proxy.
-func (s *sender) cutOverdueLocked(l *conn.Link) {
+func (s *sender) closeTimedOutLocked(l *conn.Link) {
 	s.timeouts = min(s.timeouts+1, maxDoublings)
 	for _, r := range s.requests {
-		r.late = r.late || r.link == l
+		r.timedOut = r.timedOut || r.link == l
 	}
 	l.Cut()
 }

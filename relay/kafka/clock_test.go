@@ -12,10 +12,10 @@ func TestRequestQueuedDuringAThrottleIsNotOverdue(t *testing.T) {
 	sent := time.Now()
 	throttled := &sender{respondedAt: sent, pausedUntil: sent.Add(2 * responseTimeout)}
 	r := &request{sender: throttled, pipe: &produce.Pipe{}, sentAt: sent}
-	if r.overdueLocked(throttled.pausedUntil.Add(responseTimeout)) {
+	if r.timedOutLocked(throttled.pausedUntil.Add(responseTimeout)) {
 		t.Error("the throttle counts toward the timeout")
 	}
-	if !r.overdueLocked(throttled.pausedUntil.Add(responseTimeout + time.Second)) {
+	if !r.timedOutLocked(throttled.pausedUntil.Add(responseTimeout + time.Second)) {
 		t.Error("the request never times out")
 	}
 }

@@ -22,12 +22,12 @@ func (p *Publisher) updateNodeLocked(id int32, addr string) {
 	}
 	if n.addr != addr {
 		n.addr = addr
-		n.cut()
+		n.closeConnections()
 	}
 }
 
-// cut closes the node's connections.
-func (n *node) cut() {
+// closeConnections closes the node's connections.
+func (n *node) closeConnections() {
 	for _, s := range n.senders {
 		if s == nil {
 			continue
@@ -35,8 +35,8 @@ func (n *node) cut() {
 		if s.link != nil {
 			s.link.Cut()
 		}
-		if s.opening != nil {
-			s.opening.Cut()
+		if s.dialing != nil {
+			s.dialing.Cut()
 		}
 	}
 }
@@ -45,7 +45,7 @@ func (n *node) cut() {
 // may be given its address.
 func (p *Publisher) forgetNodeLocked(n *node) {
 	delete(p.nodes, n.id)
-	n.cut()
+	n.closeConnections()
 	for _, s := range n.senders {
 		if s != nil {
 			s.retired = true
@@ -173,8 +173,8 @@ func (p *Publisher) applyTopicMetadataLocked(t *topic, m *sarama.TopicMetadata, 
 	}
 	// noteRecreatedLocked knows only of acknowledged offsets. The checkpoint may show that an earlier process wrote to the
 	// topic.
-	if recreated && p.replacedSinceWritten(t, id) {
-		p.reportDeletedLocked(t.name, id)
+	if recreated && p.recreatedSinceWritten(t, id) {
+		p.reportLostTopicLocked(t.name, id)
 	}
 
 	t.metaAt = now
@@ -210,7 +210,7 @@ func (p *Publisher) applyTopicMetadataLocked(t *topic, m *sarama.TopicMetadata, 
 		if pm.Leader < 0 || p.nodes[pm.Leader] == nil {
 			part.leader = unknownLeader
 			leaderless = true
-			if part.overdue(now) {
+			if part.waitedTooLong(now) {
 				p.stallPartitionLocked(part, StallNoLeader, now)
 			}
 		} else if part.stall == StallNoLeader && leaderChanged { // with the same leader, wait for an acknowledgement
@@ -240,8 +240,8 @@ func (p *Publisher) applyTopicMetadataLocked(t *topic, m *sarama.TopicMetadata, 
 	}
 }
 
-// overdue reports whether the partition's first batch has waited long enough to count as stalled.
-func (part *partition) overdue(now time.Time) bool {
+// waitedTooLong reports whether the partition's first batch has waited long enough to count as stalled.
+func (part *partition) waitedTooLong(now time.Time) bool {
 	return len(part.queue) > 0 && now.Sub(part.queue[0].openedAt) > stallAfter
 }
 
@@ -249,7 +249,7 @@ func (part *partition) overdue(now time.Time) bool {
 // topic is re-created, which brokers without topic ids do not reveal, so a leader is trusted only while it delivers.
 // Following stale metadata costs one rejected request.
 func (part *partition) trustsLeader(now time.Time) bool {
-	return part.leader != unknownLeader && !part.overdue(now)
+	return part.leader != unknownLeader && !part.waitedTooLong(now)
 }
 
 // loseCheckpointTopicLocked ends the transaction, so that the next session's store creates or validates the topic.
@@ -363,7 +363,7 @@ func (p *Publisher) takeBackLocked(t *topic) []*batch {
 		e := first.current
 		if refused := first.batches[0]; refused.alwaysPoison {
 			out = append(out, &batch{openedAt: time.Now(), sealed: true, alwaysPoison: true, poison: refused.poison})
-		} else if n := len(out); n == 0 || out[n-1].sealed || out[n-1].size > maxChunk {
+		} else if n := len(out); n == 0 || out[n-1].sealed || out[n-1].size > maxGrownChunk {
 			out = append(out, &batch{openedAt: time.Now()})
 		}
 		out[len(out)-1].addCopy(&p.chunks, e)

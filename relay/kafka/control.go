@@ -22,8 +22,8 @@ const (
 	refreshEvery = 3 * time.Minute
 	// refreshIdle is the refresh interval of an unusable topic for which no record waits.
 	refreshIdle = 30 * time.Second
-	// refreshGap is the minimum time between two refreshes of a topic.
-	refreshGap = 100 * time.Millisecond
+	// minRefreshInterval is the minimum time between two refreshes of a topic.
+	minRefreshInterval = 100 * time.Millisecond
 	// controlReadTimeout bounds the read of one response, and controlCallTimeout a whole request.
 	controlReadTimeout = 2 * time.Second
 	controlCallTimeout = 2500 * time.Millisecond
@@ -65,13 +65,13 @@ func newControl(p *Publisher) *control {
 // notify wakes the goroutine. It does not block.
 func (c *control) notify() { async.Notify(c.wake) }
 
-// scheduleRefreshLocked requests a topic's metadata after delay, at most once per refreshGap. It never postpones a
-// refresh that is due earlier.
+// scheduleRefreshLocked requests a topic's metadata after delay, at most once per minRefreshInterval. It never
+// postpones a refresh that is due earlier.
 func (p *Publisher) scheduleRefreshLocked(t *topic, delay time.Duration) {
 	now := time.Now()
 	at := now.Add(delay)
-	if gap := t.askedAt.Add(refreshGap); at.Before(gap) {
-		at = gap
+	if earliest := t.askedAt.Add(minRefreshInterval); at.Before(earliest) {
+		at = earliest
 	}
 	if t.refreshAt.IsZero() || at.Before(t.refreshAt) {
 		t.refreshAt = at
@@ -82,7 +82,7 @@ func (p *Publisher) scheduleRefreshLocked(t *topic, delay time.Duration) {
 // retryRefreshLocked schedules the next refresh of an unusable topic: with backoff, or after refreshIdle if no record
 // waits.
 func (p *Publisher) retryRefreshLocked(t *topic) {
-	wait := backoff.Delay(t.failures+1, refreshGap, 2*time.Second)
+	wait := backoff.Delay(t.failures+1, minRefreshInterval, 2*time.Second)
 	if t.routed == 0 && len(t.unrouted) == 0 {
 		wait = refreshIdle
 	}
@@ -260,7 +260,7 @@ func (c *control) takeDueTopics(now time.Time) []string {
 		case t.refreshAt.IsZero():
 		case !t.refreshAt.After(now):
 			names = append(names, name)
-		case t.failures > 0 && now.Sub(t.askedAt) >= max(t.refreshAt.Sub(now), refreshGap):
+		case t.failures > 0 && now.Sub(t.askedAt) >= max(t.refreshAt.Sub(now), minRefreshInterval):
 			soon = append(soon, name)
 		}
 	}

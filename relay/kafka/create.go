@@ -18,12 +18,12 @@ const creationTime = 10 * time.Second
 func (p *Publisher) noteAbsentLocked(t *topic, now time.Time) {
 	creates := p.opts.CreateTopics.Enabled || p.opts.CreateTopics.ByBroker
 	if creates && !t.isCheckpoint && !t.absent {
-		t.createdBy = now.Add(creationTime)
+		t.creationDeadline = now.Add(creationTime)
 	}
 	t.absent = true
 }
 
-func (t *topic) beingCreated(now time.Time) bool { return now.Before(t.createdBy) }
+func (t *topic) beingCreated(now time.Time) bool { return now.Before(t.creationDeadline) }
 
 // create creates the topics that a metadata response reports as missing, if the options allow it. A failed attempt is
 // repeated at the topic's next refresh. The checkpoint topic is left to its store, which knows the settings it needs.
@@ -84,10 +84,10 @@ func (c *control) createTopics(ctx context.Context, names []string) error {
 			fallthrough
 		case sarama.ErrTopicAlreadyExists:
 			t.failures = 0
-			p.scheduleRefreshLocked(t, refreshGap)
+			p.scheduleRefreshLocked(t, minRefreshInterval)
 		case sarama.ErrNotController: // brokers in ZooKeeper mode do not forward the request
 			c.disconnect()
-			p.scheduleRefreshLocked(t, refreshGap)
+			p.scheduleRefreshLocked(t, minRefreshInterval)
 		default:
 			p.stallTopicLocked(t, StallCreation, e, time.Now())
 		}

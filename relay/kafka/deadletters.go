@@ -24,7 +24,7 @@ type Letters struct {
 	grant   string // the command that grants access to the group
 	version sarama.KafkaVersion
 	client  sarama.Client
-	known   bool             // done and notes have been loaded
+	loaded  bool             // done and notes have been loaded
 	done    map[int32]int64  // by partition: offset of the first dead letter not yet redriven
 	read    map[int32]int64  // by partition: offset of the first unread message
 	notes   map[int32]string // by partition: Place.Note
@@ -56,12 +56,12 @@ type Letter struct {
 }
 
 const (
-	// lettersIdle is how long a read may make no progress before the end offset.
-	lettersIdle = 15 * time.Second
-	// lettersRead is the timeout of one response. It cannot grow after failures, so it allows for a slow cluster.
-	lettersRead = 10 * time.Second
-	// groupLimit bounds the wait for a group coordinator that is moving.
-	groupLimit = 15 * time.Second
+	// lettersIdleTimeout is how long a read may make no progress before the end offset.
+	lettersIdleTimeout = 15 * time.Second
+	// lettersReadTimeout is the timeout of one response. It cannot grow after failures, so it allows for a slow cluster.
+	lettersReadTimeout = 10 * time.Second
+	// coordinatorTimeout bounds the wait for a group coordinator that is moving.
+	coordinatorTimeout = 15 * time.Second
 )
 
 // OpenLetters connects with the connection settings of o, which needs no callbacks. It blocks until a broker responds,
@@ -71,7 +71,7 @@ func OpenLetters(ctx context.Context, o Options, topic, group string) (*Letters,
 	if err != nil {
 		return nil, err
 	}
-	conf, err := s.conn.Sarama(ctx, lettersRead)
+	conf, err := s.conn.Sarama(ctx, lettersReadTimeout)
 	if err != nil {
 		return nil, err
 	}
@@ -182,7 +182,7 @@ func (l *Letters) readPartition(ctx context.Context, partition int32, what Readi
 }
 
 // readRange calls receive for the committed dead letters of a partition, starting at the offset from, until it has
-// reached the offset end. It fails if it makes no progress for lettersIdle.
+// reached the offset end. It fails if it makes no progress for lettersIdleTimeout.
 func (l *Letters) readRange(
 	ctx context.Context, partition int32, from, end int64, what Reading, receive func(Letter) error,
 ) error {
@@ -191,7 +191,7 @@ func (l *Letters) readRange(
 	}
 	done := l.done[partition]
 	log := fetcher{client: l.client, topic: l.topic, partition: partition, next: from}
-	deadline := time.Now().Add(lettersIdle)
+	deadline := time.Now().Add(lettersIdleTimeout)
 	for log.next < end {
 		if err := ctx.Err(); err != nil {
 			return err
@@ -214,7 +214,7 @@ func (l *Letters) readRange(
 		}
 
 		if log.next > before {
-			deadline = time.Now().Add(lettersIdle)
+			deadline = time.Now().Add(lettersIdleTimeout)
 		} else if time.Now().After(deadline) {
 			why := "the broker returns no records before the end offset"
 			if log.next >= stable {
@@ -274,14 +274,14 @@ func (l *Letters) Closing(closing bool) error {
 
 // load reads the stored offsets and notes once.
 func (l *Letters) load(ctx context.Context) error {
-	if l.known {
+	if l.loaded {
 		return nil
 	}
 	places, err := l.Places(ctx)
 	for p, place := range places {
 		l.done[p], l.notes[p] = place.Offset, place.Note
 	}
-	l.known = err == nil
+	l.loaded = err == nil
 	return err
 }
 
@@ -368,10 +368,10 @@ func (l *Letters) Places(ctx context.Context) (map[int32]Place, error) {
 	return places, nil
 }
 
-// atCoordinator runs a request on the group's coordinator. It retries for up to groupLimit while the coordinator moves
-// or is unreachable.
+// atCoordinator runs a request on the group's coordinator. It retries for up to coordinatorTimeout while the
+// coordinator moves or is unreachable.
 func (l *Letters) atCoordinator(ctx context.Context, request func(*sarama.Broker) error) error {
-	deadline := time.Now().Add(groupLimit)
+	deadline := time.Now().Add(coordinatorTimeout)
 	for failures := 1; ; failures++ {
 		broker, err := l.client.Coordinator(l.group)
 		if err == nil {

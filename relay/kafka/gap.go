@@ -18,15 +18,15 @@ import (
 
 const (
 	lacksBatch = "its leader does not have the last acknowledged batch"
-	// gapTimeout is how long a failed transaction waits for the leaders to show their batches.
-	gapTimeout = 2 * time.Second
+	// sequenceGapTimeout is how long a failed transaction waits for the leaders to show their batches.
+	sequenceGapTimeout = 2 * time.Second
 )
 
-// gapsLocked returns the partitions with a gap that has been neither explained nor reported.
-func (p *Publisher) gapsLocked() (parts []*partition) {
+// sequenceGapsLocked returns the partitions with a gap that has been neither explained nor reported.
+func (p *Publisher) sequenceGapsLocked() (parts []*partition) {
 	for _, t := range p.topics {
 		for _, part := range t.parts {
-			if part.gap && part.nextOffset > 0 {
+			if part.sequenceGap && part.nextOffset > 0 {
 				parts = append(parts, part)
 			}
 		}
@@ -34,22 +34,22 @@ func (p *Publisher) gapsLocked() (parts []*partition) {
 	return parts
 }
 
-// reportGapsLocked reports the remaining gaps as a possible loss.
-func (p *Publisher) reportGapsLocked() {
-	for _, part := range p.gapsLocked() {
+// reportSequenceGapsLocked reports the remaining gaps as a possible loss.
+func (p *Publisher) reportSequenceGapsLocked() {
+	for _, part := range p.sequenceGapsLocked() {
 		p.noteTruncatedLocked(part, lacksBatch)
 	}
 }
 
-// settleGaps asks the leaders about the gaps of a failed transaction, and reports those that they do not explain. This
-// cannot be left to the next publisher, which may belong to another instance. It blocks for the network.
-func (p *Publisher) settleGaps(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, gapTimeout)
+// checkSequenceGaps asks the leaders about the gaps of a failed transaction, and reports those that they do not
+// explain. This cannot be left to the next publisher, which may belong to another instance. It blocks for the network.
+func (p *Publisher) checkSequenceGaps(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, sequenceGapTimeout)
 	defer cancel()
 	p.mu.Lock()
 	defer p.unlockAndRunCallbacks()
 
-	for _, part := range p.gapsLocked() {
+	for _, part := range p.sequenceGapsLocked() {
 		if part.sender == nil || part.topic.isCheckpoint {
 			continue
 		}
@@ -61,9 +61,9 @@ func (p *Publisher) settleGaps(ctx context.Context) {
 		p.unlockAndRunCallbacks()
 		survived := last.survived(ctx, &p.opts.conn, leader)
 		p.mu.Lock()
-		part.gap = part.gap && !survived
+		part.sequenceGap = part.sequenceGap && !survived
 	}
-	p.reportGapsLocked()
+	p.reportSequenceGapsLocked()
 }
 
 // ackedRecord is a record that a broker has acknowledged.
@@ -76,7 +76,7 @@ type ackedRecord struct {
 
 // survived reports whether the leader shows that the record was not truncated: it has expired, or is still there.
 func (r ackedRecord) survived(ctx context.Context, o *conn.Options, leader string) bool {
-	l, err := conn.Dial(ctx, o, leader, gapTimeout, nil)
+	l, err := conn.Dial(ctx, o, leader, sequenceGapTimeout, nil)
 	if err != nil {
 		return false
 	}

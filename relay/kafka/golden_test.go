@@ -21,7 +21,7 @@ func TestStatusGolden(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		p.reportDeletedLocked(golden.Topic, "new")
+		p.reportLostTopicLocked(golden.Topic, "new")
 		p.reportTruncationLocked(golden.Topic, 2, fmt.Sprintf(wentBack, 8120, 8075))
 		s.Loss("A topic was created again", p.losses[0])
 		s.Loss("A partition has lost records", p.losses[1])

@@ -127,7 +127,7 @@ func (in *Inspection) inspect(ctx context.Context, s *settings, l *conn.Link, ad
 	for _, name := range topics {
 		in.Topics = append(in.Topics, inspectTopic(name, named[name]))
 	}
-	in.configs(l)
+	in.readConfigs(l)
 	return ctx.Err()
 }
 
@@ -205,8 +205,9 @@ func inspectTopic(name string, m *sarama.TopicMetadata) TopicInspection {
 
 var errTopicOmitted = errors.New("the broker's response omits the topic")
 
-// configs reads the settings of the topics that exist. Publishing works without them, so a failure only sets ConfigErr.
-func (in *Inspection) configs(l *conn.Link) {
+// readConfigs reads the settings of the topics that exist. Publishing works without them, so a failure only sets
+// ConfigErr.
+func (in *Inspection) readConfigs(l *conn.Link) {
 	req := &sarama.DescribeConfigsRequest{Version: describeVersion}
 	index := make(map[string]int)
 	for i, t := range in.Topics {

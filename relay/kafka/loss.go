@@ -106,8 +106,8 @@ func (p *Publisher) keepEndsLocked() {
 func (p *Publisher) takeEndsLocked(t *topic) {
 	ends := p.opts.Cluster.TakeEnds(t.name)
 	idChanged := ends.TopicID != "" && t.id != "" && ends.TopicID != t.id
-	if idChanged || p.replacedSinceWritten(t, t.id) {
-		p.reportDeletedLocked(t.name, t.id)
+	if idChanged || p.recreatedSinceWritten(t, t.id) {
+		p.reportLostTopicLocked(t.name, t.id)
 		return
 	}
 
@@ -119,8 +119,8 @@ func (p *Publisher) takeEndsLocked(t *topic) {
 	}
 }
 
-// replacedSinceWritten reports whether the topic had another id when it was written, perhaps by an earlier process.
-func (p *Publisher) replacedSinceWritten(t *topic, id string) bool {
+// recreatedSinceWritten reports whether the topic had another id when it was written, perhaps by an earlier process.
+func (p *Publisher) recreatedSinceWritten(t *topic, id string) bool {
 	return p.opts.Cluster.Topics.Replaced(p.opts.Cluster.ID(), t.name, id)
 }
 
@@ -129,9 +129,9 @@ func (t *topic) acknowledged() bool {
 	return slices.ContainsFunc(t.parts, func(part *partition) bool { return part.nextOffset > 0 })
 }
 
-// reportDeletedLocked reports that a topic was deleted with its acknowledged records. id is that of the new topic. The
-// new topic counts as written at once, because a repair fills it without this publisher.
-func (p *Publisher) reportDeletedLocked(topic, id string) {
+// reportLostTopicLocked reports that a topic was deleted with its acknowledged records. id is that of the new topic.
+// The new topic counts as written at once, because a repair fills it without this publisher.
+func (p *Publisher) reportLostTopicLocked(topic, id string) {
 	detail := fmt.Sprintf("topic %s was deleted and created again", topic)
 	p.queueLossLocked(loss.Loss{Reason: loss.KafkaTruncated, Detail: detail, Topics: []string{topic}})
 
@@ -145,7 +145,7 @@ func (p *Publisher) reportDeletedLocked(topic, id string) {
 // report covers the partition.
 func (p *Publisher) noteTruncatedLocked(part *partition, evidence string) {
 	t := part.topic
-	part.nextOffset, part.gap = 0, false
+	part.nextOffset, part.sequenceGap = 0, false
 	if t.isCheckpoint { // an older checkpoint causes duplicates, but no loss
 		return
 	}
@@ -173,7 +173,7 @@ func (p *Publisher) reportTruncationLocked(topic string, index int32, evidence s
 // noteRecreatedLocked handles a topic that was deleted and created again. id is that of the new topic.
 func (p *Publisher) noteRecreatedLocked(t *topic, id string) {
 	if t.acknowledged() && !t.isCheckpoint {
-		p.reportDeletedLocked(t.name, id)
+		p.reportLostTopicLocked(t.name, id)
 	}
 	for _, part := range t.parts {
 		part.nextOffset = 0
@@ -195,10 +195,10 @@ func (p *Publisher) acceptOffsetLocked(part *partition, b *batch, offset int64) 
 
 	// A gap was harmless only if the resent batch directly follows the acknowledged one. A higher offset proves nothing,
 	// because other producers may have written over the lost records.
-	if part.gap && part.nextOffset > 0 && offset != part.nextOffset && !movedBack {
+	if part.sequenceGap && part.nextOffset > 0 && offset != part.nextOffset && !movedBack {
 		p.noteTruncatedLocked(part, lacksBatch)
 	}
-	part.gap = false
+	part.sequenceGap = false
 	if offset < 0 {
 		return true
 	}

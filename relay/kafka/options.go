@@ -165,7 +165,7 @@ func (o Options) settings() (*settings, error) {
 		invalid("Parking needs Topic, Of, Group, a positive Limit and Judge")
 	}
 
-	s.defaults()
+	s.applyDefaults()
 	var err error
 	if s.version, err = sarama.ParseKafkaVersion(s.Version); err != nil {
 		invalid("version: %w", err)
@@ -221,7 +221,7 @@ func (o Options) settings() (*settings, error) {
 // isEventHubs reports whether an address is an Azure Event Hubs namespace, in any of Azure's clouds.
 func isEventHubs(addr string) bool { return strings.Contains(strings.ToLower(addr), ".servicebus.") }
 
-func (s *settings) defaults() {
+func (s *settings) applyDefaults() {
 	if s.Coordinator != nil {
 		s.Cluster = txn.Cluster(s.Coordinator)
 	}

@@ -8,8 +8,8 @@ import (
 const (
 	// slowestRate, in bytes per second, sizes the allowance before anything is acknowledged.
 	slowestRate = 4 << 10
-	// longestMemory bounds how long an earlier, higher rate inflates the allowance.
-	longestMemory = 30 * time.Second
+	// maxDecayTime bounds how long an earlier, higher rate inflates the allowance.
+	maxDecayTime = 30 * time.Second
 )
 
 // pacer limits the unacknowledged bytes so that a Kafka transaction ends before its timeout, even under a quota or on a
@@ -19,8 +19,8 @@ const (
 // round trip, and settles at what the brokers acknowledge in an eighth of the timeout. Growing in steps keeps the burst
 // that a quota permits at first from being mistaken for the rate. Publisher.mu guards the pacer.
 type pacer struct {
-	floor  int64
-	memory time.Duration // time constant of recent
+	floor     int64
+	decayTime time.Duration // time constant of recent
 
 	pending int64     // bytes accepted and not acknowledged
 	recent  float64   // acknowledged bytes, decaying exponentially
@@ -28,7 +28,7 @@ type pacer struct {
 }
 
 func newPacer(timeout time.Duration) pacer {
-	return pacer{floor: int64(timeout.Seconds() * slowestRate), memory: min(timeout/2, longestMemory)}
+	return pacer{floor: int64(timeout.Seconds() * slowestRate), decayTime: min(timeout/2, maxDecayTime)}
 }
 
 // admits reports whether n more bytes fit. A single record always fits.
@@ -36,9 +36,9 @@ func (p *pacer) admits(n int) bool {
 	return p.pending == 0 || p.pending+int64(n) <= p.floor+int64(p.recent/4)
 }
 
-// advance records that n bytes were acknowledged since the last call.
-func (p *pacer) advance(now time.Time, n int) {
-	p.recent = p.recent*math.Exp(-now.Sub(p.at).Seconds()/p.memory.Seconds()) + float64(n)
+// addAcked records that n bytes were acknowledged since the last call.
+func (p *pacer) addAcked(now time.Time, n int) {
+	p.recent = p.recent*math.Exp(-now.Sub(p.at).Seconds()/p.decayTime.Seconds()) + float64(n)
 	p.at = now
 	p.pending = max(p.pending-int64(n), 0)
 }
@@ -64,5 +64,5 @@ func (t *transaction) countAckedLocked(b *batch) {
 	for _, chunk := range b.chunks {
 		size += len(chunk)
 	}
-	t.pacer.advance(time.Now(), size)
+	t.pacer.addAcked(time.Now(), size)
 }

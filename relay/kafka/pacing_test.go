@@ -18,7 +18,7 @@ func TestPacerFollowsTheAcknowledgedRate(t *testing.T) {
 				p, aborts = newPacer(timeout), aborts+1
 			}
 			now = now.Add(time.Second)
-			p.advance(now, int(min(rate, p.pending)))
+			p.addAcked(now, int(min(rate, p.pending)))
 			for p.admits(record) {
 				p.pending += record
 			}

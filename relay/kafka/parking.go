@@ -44,8 +44,8 @@ const (
 	parkedPoll = 250 * time.Millisecond
 	// parkedPollWaiting replaces parkedPoll while records wait for those offsets.
 	parkedPollWaiting = 50 * time.Millisecond
-	// closingLimit is how long the records of parked keys wait while a finishing redrive makes no progress.
-	closingLimit = time.Second
+	// closingTimeout is how long the records of parked keys wait while a finishing redrive makes no progress.
+	closingTimeout = time.Second
 )
 
 // keyHash identifies a parked key. It is the first half of the SHA-256 of the dead-letter topic, the original topic and
@@ -57,7 +57,7 @@ type parkedKey struct {
 	letterTopic string
 	inFlight    int            // unacknowledged dead letters
 	last        []letterOffset // the last acknowledged dead letter in each partition that has one
-	retries     retries
+	retries     retryRows
 }
 
 // letterOffset locates a dead letter in its topic.
@@ -87,7 +87,7 @@ type parking struct {
 	keys    map[keyHash]*parkedKey
 	loaded  bool // keys includes the dead letters from before the start
 	closing map[topicPartition]closingRedrive
-	onHold  []*partition // the partitions whose heads may have records of parked keys
+	paused  []*partition // the partitions whose heads may have records of parked keys
 	buf     []byte       // scratch space for keyOfLocked
 
 	// Only run uses the readers, of which each dead-letter topic has one.
@@ -105,7 +105,7 @@ func (k *parking) keyOfLocked(letters, topic string, key []byte) keyHash {
 	k.buf = append(append(append(append(append(k.buf[:0], letters...), 0), topic...), 0), key...)
 	sum := sha256.Sum256(k.buf)
 	// One huge key must not keep its memory.
-	if cap(k.buf) > maxChunk {
+	if cap(k.buf) > maxGrownChunk {
 		k.buf = nil
 	}
 	return keyHash(sum[:16])
@@ -144,7 +144,7 @@ func (p *Publisher) divertParkedLocked(part *partition) bool {
 	// load waits for open transactions. If this dead letter were sent, load would wait for the dead letter's transaction,
 	// whose other records may be waiting for load.
 	if !k.loaded && p.txn != nil && slices.Contains(k.opts.Topics, part.topic.name) {
-		k.holdLocked(part)
+		k.pauseLocked(part)
 		return true
 	}
 
@@ -156,16 +156,16 @@ func (p *Publisher) divertParkedLocked(part *partition) bool {
 			continue
 		}
 		if !k.loaded {
-			k.holdLocked(part)
+			k.pauseLocked(part)
 			return true
 		}
 		parked := k.keys[k.keyOfLocked(p.origins[e.origin()].letterTopic, part.topic.name, e.orderingKey())]
-		if parked == nil || parked.retries.admit(e) {
+		if parked == nil || parked.retries.admits(e) {
 			continue
 		}
 		// The redrive of a busy key could never finish if each new record became another dead letter.
 		if k.isClosingLocked(parked) {
-			k.holdLocked(part)
+			k.pauseLocked(part)
 			return true
 		}
 		found = append(found, i)
@@ -207,20 +207,20 @@ func (p *Publisher) splitOffParkedLocked(part *partition, found []int) {
 	part.replaceHead([]*batch{aside, rest})
 }
 
-// holdLocked pauses a partition until the redrive offsets are next read.
-func (k *parking) holdLocked(part *partition) {
-	if !part.onHold {
-		part.onHold = true
-		k.onHold = append(k.onHold, part)
+// pauseLocked pauses a partition until the redrive offsets are next read.
+func (k *parking) pauseLocked(part *partition) {
+	if !part.pausedByParking {
+		part.pausedByParking = true
+		k.paused = append(k.paused, part)
 	}
 }
 
 // resumeLocked advances the partitions on hold. Their heads are checked again before they are sent.
 func (k *parking) resumeLocked() {
-	waiting := k.onHold
-	k.onHold = nil
+	waiting := k.paused
+	k.paused = nil
 	for _, part := range waiting {
-		part.onHold = false
+		part.pausedByParking = false
 		k.p.advanceLocked(part)
 	}
 }
@@ -354,7 +354,7 @@ func (k *parking) step(ctx context.Context) (time.Duration, error) {
 	k.p.mu.Lock()
 	defer k.p.unlockAndRunCallbacks()
 	k.resumeLocked()
-	if len(k.onHold) > 0 {
+	if len(k.paused) > 0 {
 		return parkedPollWaiting, nil
 	}
 	return parkedPoll, nil
@@ -464,7 +464,7 @@ func (k *parking) poll(ctx context.Context) error {
 		case !place.Closing:
 			delete(k.closing, at)
 		case !known || c.offset != place.Offset:
-			k.closing[at] = closingRedrive{place.Offset, now.Add(closingLimit)}
+			k.closing[at] = closingRedrive{place.Offset, now.Add(closingTimeout)}
 		}
 	}
 

@@ -67,7 +67,7 @@ type partition struct {
 
 	failingSince time.Time // when the first of those attempts failed
 	ackedAt      time.Time
-	gap          bool  // the leader did not know the last acknowledged batch; see gap.go
+	sequenceGap  bool  // the leader did not know the last acknowledged batch; see gap.go
 	written      bool  // a broker has reported an offset to this publisher
 	nextOffset   int64 // the offset after the last acknowledged record; 0 if unknown
 	lossReported bool  // a truncation was reported after that acknowledgement, and covers the partition
@@ -82,12 +82,12 @@ type partition struct {
 	epoch      int16
 	sequence   int32 // for the next batch to be numbered
 
-	resolving    bool // the head is poison and is being resolved
-	awaitsRoom   bool // the head is poison and waits for room for a replacement
-	onHold       bool // the head may have records of parked keys; see parking.holdLocked
-	halted       *PoisonError
-	stall        string // a Stall constant, or empty
-	stalledSince time.Time
+	resolving       bool // the head is poison and is being resolved
+	awaitsRoom      bool // the head is poison and waits for room for a replacement
+	pausedByParking bool // the head may have records of parked keys; see parking.pauseLocked
+	halted          *PoisonError
+	stall           string // a Stall constant, or empty
+	stalledSince    time.Time
 
 	stallErr error
 }

@@ -197,7 +197,7 @@ func (p *Publisher) Run(ctx context.Context) error {
 	p.mu.Lock()
 	p.collectLossesLocked()
 	if p.txn != nil {
-		p.reportGapsLocked()
+		p.reportSequenceGapsLocked()
 	}
 	p.keepEndsLocked()
 	p.unlockAndRunCallbacks()

@@ -49,8 +49,8 @@ func (i isolator) Unacknowledged(visit func(*router.Record)) {
 	}
 }
 
-// heldByStall reports whether a partition has records that wait because it or its topic is stalled.
-func (part *partition) heldByStall() bool {
+// hasStalledRecords reports whether a partition has records that wait because it or its topic is stalled.
+func (part *partition) hasStalledRecords() bool {
 	return len(part.queue) > 0 && part.halted == nil && (part.stall != "" || part.topic.stall != "")
 }
 
@@ -70,7 +70,7 @@ func (p *Publisher) describeStallLocked(t *topic) stall.Topic {
 	}
 	for _, part := range t.parts {
 		s.Accepted = s.Accepted || !part.ackedAt.IsZero()
-		if part.heldByStall() {
+		if part.hasStalledRecords() {
 			count(part.queue)
 			s.Partitions = append(s.Partitions, part.index)
 			s.Isolated = s.Isolated || part.stall != "" && p.respondedAt.After(part.stalledSince)
@@ -108,9 +108,9 @@ func (i isolator) Recall(name string, take bool, keep func(*router.Record, uint6
 
 	// One record of each stalled partition stays as a probe: its acknowledgement shows that the stall has ended.
 	r := recall{p: p, topic: t, take: take, keep: keep}
-	probed := slices.ContainsFunc(t.parts, (*partition).heldByStall)
+	probed := slices.ContainsFunc(t.parts, (*partition).hasStalledRecords)
 	for _, part := range t.parts {
-		if part.heldByStall() && part.queue[0].poison == nil { // a poison head is about to be resolved
+		if part.hasStalledRecords() && part.queue[0].poison == nil { // a poison head is about to be resolved
 			r.fromPartition(part)
 		}
 	}

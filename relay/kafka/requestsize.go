@@ -77,10 +77,10 @@ func (s *sender) withdrawOversized(r *request) bool {
 	return true
 }
 
-// noteClosedOnLocked notes that the connection closed while r was its oldest request. If that repeats, the request is
+// countCloseLocked notes that the connection closed while r was its oldest request. If that repeats, the request is
 // probably above the broker's limit. It could also be a network failure, so the partitions stall and nothing becomes
 // poison.
-func (p *Publisher) noteClosedOnLocked(r *request) {
+func (p *Publisher) countCloseLocked(r *request) {
 	for _, part := range r.parts {
 		b := part.queue[0]
 		b.closes++

@@ -15,8 +15,8 @@ import (
 	"outbox-relay/internal/support/quote"
 )
 
-// errLate is the error of a connection that was cut because a response was overdue.
-var errLate = errors.New("the broker did not respond in time")
+// errTimedOut is the error of a connection that was cut because a response was overdue.
+var errTimedOut = errors.New("the broker did not respond in time")
 
 // errOmitted is the error of a partition that is missing from a response.
 var errOmitted = errors.New("the broker's response omits the partition")
@@ -26,8 +26,8 @@ var errOmitted = errors.New("the broker's response omits the partition")
 func (p *Publisher) handleResponse(r *request, resp *sarama.ProduceResponse, err error) {
 	err = r.link.Redact(err)
 	p.mu.Lock()
-	if err != nil && r.late {
-		err = errLate // the cause, rather than the error of the connection that the clock has cut
+	if err != nil && r.timedOut {
+		err = errTimedOut // the cause, rather than the error of the connection that the clock has cut
 	}
 
 	s := r.sender
@@ -51,8 +51,8 @@ func (p *Publisher) handleResponse(r *request, resp *sarama.ProduceResponse, err
 		s.failedLink = r.link
 		// Unless a timeout, a stop or a refused login explains the error, the broker may have closed the connection because
 		// of this request.
-		if oldest && !r.late && !p.closed && !conn.RenewalRefused(err) {
-			p.noteClosedOnLocked(r)
+		if oldest && !r.timedOut && !p.closed && !conn.RenewalRefused(err) {
+			p.countCloseLocked(r)
 		}
 	}
 
@@ -120,7 +120,7 @@ func (p *Publisher) dropConnectionLocked(s *sender, l *conn.Link, err error) {
 func (p *Publisher) reconnectIfMisdirectedLocked(r *request) {
 	s := r.sender
 	deniesLeading := func(part *partition) bool { return part.stall == StallNoLeader && part.sender == s }
-	if len(s.requests) > 0 || time.Since(s.openingAt) < stallAfter || !slices.ContainsFunc(r.parts, deniesLeading) {
+	if len(s.requests) > 0 || time.Since(s.dialedAt) < stallAfter || !slices.ContainsFunc(r.parts, deniesLeading) {
 		return
 	}
 
@@ -225,7 +225,7 @@ func (p *Publisher) handleResultLocked(
 	case classProducerState:
 		// The batch follows an acknowledged one, so a leader that rejects its sequence may have lost that batch.
 		if result.Err == sarama.ErrOutOfOrderSequenceNumber && b.sequence > 0 && part.nextOffset > 0 {
-			part.gap = true
+			part.sequenceGap = true
 			p.scheduleRefreshLocked(part.topic, 0)
 		}
 		if p.txn != nil {

@@ -15,7 +15,7 @@ func (p *Publisher) queueUnroutedLocked(t *topic, rec *router.Record, layout ent
 		b = t.unrouted[n-1]
 	}
 	// Routing copies the records and then frees their batch. Small batches keep the memory for both copies small.
-	if b == nil || b.size > maxChunk || b.sealed || b.txnNum != tag.txnNum {
+	if b == nil || b.size > maxGrownChunk || b.sealed || b.txnNum != tag.txnNum {
 		b = &batch{openedAt: time.Now(), txnNum: tag.txnNum}
 		t.addUnrouted(b)
 	}
@@ -127,7 +127,7 @@ func (p *Publisher) advanceLocked(part *partition) {
 		return
 	}
 
-	if part.sender == nil || part.scheduled || part.onHold || !part.sendable() {
+	if part.sender == nil || part.scheduled || part.pausedByParking || !part.sendable() {
 		return
 	}
 	if !part.notBefore.IsZero() {

@@ -68,12 +68,12 @@ type sender struct {
 	failedLink  *conn.Link   // the last connection on which a request failed
 	respondedAt time.Time    // when the last response arrived
 	timeouts    int          // connections cut since then for a timeout, at most maxDoublings
-	opening     *conn.Link   // the connection being dialed
-	openingAt   time.Time    // when the last dial began
+	dialing     *conn.Link   // the connection being dialed
+	dialedAt    time.Time    // when the last dial began
 	failures    int          // failed dials since the last successful one
 	lastErr     error
 	pausedUntil time.Time  // nothing is sent before this time
-	muted       *conn.Link // a connection that the broker throttles for even longer
+	ignoredLink *conn.Link // a connection that the broker throttles for even longer
 
 	responseTime responseTime // of link
 
@@ -84,18 +84,18 @@ type sender struct {
 
 // request is a produce request. It has the heads of some partitions of one node: batches[i] is the head of parts[i].
 type request struct {
-	sender  *sender
-	link    *conn.Link
-	parts   []*partition
-	batches []*batch
-	size    int // an upper bound of the size, from the batches before compression
-	encoded int // the actual size, as a broker counts it
-	pipe    *produce.Pipe
-	version int16
-	seqs    []uint64      // the caller's sequence numbers of all records
-	sentAt  time.Time     // zero until the request is about to be written
-	timeout time.Duration // how long the broker may wait for replicas
-	late    bool          // its connection was cut because a response was overdue
+	sender   *sender
+	link     *conn.Link
+	parts    []*partition
+	batches  []*batch
+	size     int // an upper bound of the size, from the batches before compression
+	encoded  int // the actual size, as a broker counts it
+	pipe     *produce.Pipe
+	version  int16
+	seqs     []uint64      // the caller's sequence numbers of all records
+	sentAt   time.Time     // zero until the request is about to be written
+	timeout  time.Duration // how long the broker may wait for replicas
+	timedOut bool          // its connection was cut because a response was overdue
 }
 
 // senderOfLocked returns the sender of a node's mainConn or slowConn, and starts the sender on first use.
@@ -218,8 +218,8 @@ func (s *sender) connect(ctx context.Context) (*conn.Link, error) {
 		// A frozen broker can block the dial for seconds. Meanwhile the clock looks for new leaders, and a change of the
 		// broker's address cuts the connection.
 		p.mu.Lock()
-		s.opening, s.openingAt = l, time.Now()
-		p.startWatchLocked(s.openingAt)
+		s.dialing, s.dialedAt = l, time.Now()
+		p.startWatchLocked(s.dialedAt)
 		p.mu.Unlock()
 	})
 	var measured responseTime
@@ -229,7 +229,7 @@ func (s *sender) connect(ctx context.Context) (*conn.Link, error) {
 
 	p.mu.Lock()
 	defer p.unlockAndRunCallbacks()
-	s.opening = nil
+	s.dialing = nil
 	if err != nil {
 		return nil, err
 	}
@@ -314,7 +314,7 @@ func (s *sender) backOffAfterDial(ctx context.Context, err error) bool {
 	for _, part := range s.ready {
 		if part.sender == s {
 			p.scheduleRefreshLocked(part.topic, 0)
-			if part.overdue(now) {
+			if part.waitedTooLong(now) {
 				p.stallPartitionLocked(part, StallUnreachable, now)
 			}
 		}

@@ -51,7 +51,7 @@ func (c *control) survey(ctx context.Context) {
 
 	// The cleanup deletes rows once a survey is confirmed. So every re-created topic must have been reported, and the ends
 	// of the partitions must have been checked since their last elections.
-	if err != nil || !p.reportReplaced(s.Compare(p.opts.Cluster.ID(), found), found) || !p.tails.upToDate(shown) {
+	if err != nil || !p.reportRecreated(s.Compare(p.opts.Cluster.ID(), found), found) || !p.tails.ensureChecked(shown) {
 		c.surveyAt, c.surveyFailed = time.Now().Add(surveyRetry), true
 		return
 	}
@@ -81,9 +81,9 @@ func (c *control) shownTopics(ctx context.Context, names []string) (map[string]*
 	return found, err
 }
 
-// reportReplaced reports the loss of the named topics, which were re-created with the given ids. A topic that is in use
-// is left to its next refresh, which also has to move its waiting records. reportReplaced then returns false.
-func (p *Publisher) reportReplaced(names []string, ids map[string]string) (reported bool) {
+// reportRecreated reports the loss of the named topics, which were re-created with the given ids. A topic that is in
+// use is left to its next refresh, which also has to move its waiting records. reportRecreated then returns false.
+func (p *Publisher) reportRecreated(names []string, ids map[string]string) (reported bool) {
 	p.mu.Lock()
 	defer p.unlockAndRunCallbacks()
 	reported = true
@@ -92,7 +92,7 @@ func (p *Publisher) reportReplaced(names []string, ids map[string]string) (repor
 			p.scheduleRefreshLocked(t, 0)
 			reported = false
 		} else {
-			p.reportDeletedLocked(name, ids[name])
+			p.reportLostTopicLocked(name, ids[name])
 		}
 	}
 	return reported

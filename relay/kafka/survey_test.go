@@ -89,7 +89,7 @@ func TestAnOffsetThatGoesBackIsReportedAsALoss(t *testing.T) {
 		"the topic was addressed by its id": {4, "id", false, true, 1},
 	} {
 		p, known := knownTopic(t, 1)
-		known.parts[0].nextOffset, known.parts[0].gap = 5, c.gap
+		known.parts[0].nextOffset, known.parts[0].sequenceGap = 5, c.gap
 		got := p.acceptOffsetLocked(known.parts[0], &batch{count: 1, topicID: c.topicID}, c.offset)
 		if got != c.accepted || len(p.losses) != c.losses {
 			t.Errorf("%s: the batch is acknowledged: %t, with %d losses", name, got, len(p.losses))

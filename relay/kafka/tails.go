@@ -73,10 +73,10 @@ func newTailChecker(p *Publisher) *tailChecker {
 	}
 }
 
-// upToDate reports whether a round has checked the current leader of every written partition among the given topics. An
-// election is when a partition can lose its tail. If a leader is unchecked, upToDate asks for a round. It does not
-// block.
-func (c *tailChecker) upToDate(topics map[string]*sarama.TopicMetadata) bool {
+// ensureChecked reports whether a round has checked the current leader of every written partition among the given
+// topics. An election is when a partition can lose its tail. If a leader is unchecked, ensureChecked asks for a round.
+// It does not block.
+func (c *tailChecker) ensureChecked(topics map[string]*sarama.TopicMetadata) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
@@ -105,8 +105,8 @@ func (c *tailChecker) upToDate(topics map[string]*sarama.TopicMetadata) bool {
 	return current
 }
 
-// run does a round every minute and whenever upToDate asks for one, until ctx ends. A round that fails also counts as a
-// check, because an outage must not stop the cleanup for good.
+// run does a round every minute and whenever ensureChecked asks for one, until ctx ends. A round that fails also counts
+// as a check, because an outage must not stop the cleanup for good.
 func (c *tailChecker) run(ctx context.Context) {
 	timer := time.NewTimer(tailsEvery)
 	defer timer.Stop()

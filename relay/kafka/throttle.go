@@ -33,7 +33,7 @@ func (p *Publisher) throttleLocked(s *sender, l *conn.Link, pause time.Duration)
 	}
 	if pause > p.opts.MaxThrottle {
 		// The broker ignores this connection for the whole pause, so throttleWait replaces it after MaxThrottle.
-		s.muted = l
+		s.ignoredLink = l
 	}
 	if pause >= shortThrottle {
 		p.noteErrorLocked(fmt.Errorf("broker %s throttles the relay for %v: the producer quota is exceeded",
@@ -49,9 +49,9 @@ func (s *sender) throttleWait() time.Duration {
 	if rest := time.Until(s.pausedUntil); rest > 0 {
 		return rest
 	}
-	if s.muted != nil {
-		s.muted.Cut()
-		s.muted = nil
+	if s.ignoredLink != nil {
+		s.ignoredLink.Cut()
+		s.ignoredLink = nil
 	}
 	return 0
 }

@@ -60,8 +60,8 @@ type topic struct {
 	limitsStale bool      // the next refresh must read the limits too
 	failures    int       // consecutive refreshes that found the topic unusable, or a partition without a leader
 
-	absent    bool      // the topic is missing from the latest metadata
-	createdBy time.Time // until then it may be missing because it is being created
+	absent           bool      // the topic is missing from the latest metadata
+	creationDeadline time.Time // until then it may be missing because it is being created
 
 	stall        string // a Stall constant if the whole topic is stalled, or empty
 	stallErr     error

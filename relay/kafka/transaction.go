@@ -124,7 +124,7 @@ func (p *Publisher) Commit(ctx context.Context) error {
 
 	epochs := p.txn.epochs()
 	commit := func(ctx context.Context) error {
-		return txn.CommitAndConfirm(ctx, p.txn.coordinator, epochs, p.txn.noteUnsettled)
+		return txn.CommitAndConfirm(ctx, p.txn.coordinator, epochs, p.txn.noteLeaderChanges)
 	}
 	if err := p.txn.retryRefused(ctx, commit); err != nil {
 		if ctx.Err() != nil {
@@ -187,9 +187,9 @@ func (t *transaction) epochs() txn.Epochs {
 	return epochs
 }
 
-// noteUnsettled refreshes the partitions whose leader changed around a commit, and stalls those that the commit waits
-// for.
-func (t *transaction) noteUnsettled(changed, leaderless []txn.Partition) {
+// noteLeaderChanges refreshes the partitions whose leader changed around a commit, and stalls those that the commit
+// waits for.
+func (t *transaction) noteLeaderChanges(changed, leaderless []txn.Partition) {
 	p := t.p
 	p.mu.Lock()
 	defer p.unlockAndRunCallbacks()
@@ -368,7 +368,7 @@ func (t *transaction) addPartitions(ctx context.Context) bool {
 		p.unlockAndRunCallbacks()
 
 		if failure != nil {
-			p.settleGaps(ctx)
+			p.checkSequenceGaps(ctx)
 			t.abort(ctx, failure)
 			return false
 		}
@@ -445,7 +445,7 @@ func (t *transaction) countAcceptedLocked(size int) {
 
 	if t.records == 1 {
 		t.openedAt = time.Now()
-		t.pacer.advance(t.openedAt, 0)
+		t.pacer.addAcked(t.openedAt, 0)
 		t.p.clock.arm(t.openedAt.Add(t.maxAge()))
 	}
 	if t.records >= maxTxnRecords || t.bytes >= maxTxnBytes {
