@@ -188,3 +188,33 @@ func (b *batch) split(c *chunks, at []int) []*batch {
 	b.release(c)
 	return append(parts, part)
 }
+
+// cursor iterates over the records of several batches. current is nil after the last record.
+type cursor struct {
+	batches []*batch
+	chunk   int
+	rest    []byte
+	current entry
+}
+
+func newCursor(batches []*batch) *cursor {
+	c := &cursor{batches: batches, chunk: -1}
+	c.next()
+	return c
+}
+
+func (c *cursor) next() {
+	c.current = nil
+	for len(c.rest) == 0 {
+		if len(c.batches) == 0 {
+			return
+		}
+		c.chunk++
+		if c.chunk >= len(c.batches[0].chunks) {
+			c.batches, c.chunk = c.batches[1:], -1
+			continue
+		}
+		c.rest = c.batches[0].chunks[c.chunk]
+	}
+	c.current, c.rest = firstEntry(c.rest)
+}

@@ -10,7 +10,6 @@ import (
 	"github.com/IBM/sarama"
 
 	"outbox-relay/internal/kafka/conn"
-	"outbox-relay/internal/support/async"
 )
 
 // updateNodeLocked records a broker's address. If it has changed, the connections to the old one are cut.
@@ -79,6 +78,29 @@ func (p *Publisher) assignSenderLocked(part *partition) {
 	part.scheduled = false // an entry in the old sender's list does not count
 	p.advanceLocked(part)
 }
+
+// followLeaderHintLocked follows a broker's hint about the new leader without waiting for metadata (KIP-951).
+func (p *Publisher) followLeaderHintLocked(
+	part *partition, result *sarama.ProduceResponseBlock, resp *sarama.ProduceResponse,
+) {
+	hint := result.CurrentLeader
+	if hint == nil || hint.LeaderID < 0 || hint.LeaderEpoch <= part.leaderEpoch {
+		return
+	}
+
+	for _, e := range resp.NodeEndpoints {
+		if e.NodeID == hint.LeaderID {
+			p.updateNodeLocked(e.NodeID, hostPort(e.Host, e.Port))
+		}
+	}
+	if p.nodes[hint.LeaderID] == nil {
+		return // without the leader's address, the partition waits for metadata
+	}
+	part.leader, part.leaderEpoch = hint.LeaderID, hint.LeaderEpoch
+	p.assignSenderLocked(part)
+}
+
+func hostPort(host string, port int32) string { return net.JoinHostPort(host, strconv.Itoa(int(port))) }
 
 // applyMetadata applies a metadata response.
 func (p *Publisher) applyMetadata(resp *sarama.MetadataResponse, now time.Time) {
@@ -240,11 +262,6 @@ func (p *Publisher) applyTopicMetadataLocked(t *topic, m *sarama.TopicMetadata, 
 	}
 }
 
-// waitedTooLong reports whether the partition's first batch has waited long enough to count as stalled.
-func (part *partition) waitedTooLong(now time.Time) bool {
-	return len(part.queue) > 0 && now.Sub(part.queue[0].openedAt) > stallAfter
-}
-
 // trustsLeader reports whether metadata with a lower leader epoch should be ignored as stale. Epochs restart when a
 // topic is re-created, which brokers without topic ids do not reveal, so a leader is trusted only while it delivers.
 // Following stale metadata costs one rejected request.
@@ -375,57 +392,3 @@ func (p *Publisher) takeBackLocked(t *topic) []*batch {
 	}
 	return out
 }
-
-// cursor iterates over the records of several batches. current is nil after the last record.
-type cursor struct {
-	batches []*batch
-	chunk   int
-	rest    []byte
-	current entry
-}
-
-func newCursor(batches []*batch) *cursor {
-	c := &cursor{batches: batches, chunk: -1}
-	c.next()
-	return c
-}
-
-func (c *cursor) next() {
-	c.current = nil
-	for len(c.rest) == 0 {
-		if len(c.batches) == 0 {
-			return
-		}
-		c.chunk++
-		if c.chunk >= len(c.batches[0].chunks) {
-			c.batches, c.chunk = c.batches[1:], -1
-			continue
-		}
-		c.rest = c.batches[0].chunks[c.chunk]
-	}
-	c.current, c.rest = firstEntry(c.rest)
-}
-
-// stallTopicLocked marks a whole topic as stalled. err may be nil.
-func (p *Publisher) stallTopicLocked(t *topic, reason string, err error, now time.Time) {
-	t.stallErr = err
-	async.Notify(p.stalling)
-	if err != nil {
-		p.noteErrorLocked(fmt.Errorf("topic %s: %w", t.name, err))
-	}
-	if t.markStalled(reason, now) {
-		p.opts.Logger.Warn("topic stalled", "topic", t.name, "reason", reason)
-	}
-}
-
-// endTopicStallLocked ends a topic's stall and retries its partitions at once.
-func (p *Publisher) endTopicStallLocked(t *topic) {
-	t.stall = ""
-	p.opts.Logger.Info("topic is no longer stalled", "topic", t.name)
-	for _, part := range t.parts {
-		part.notBefore, part.failures = time.Time{}, 0
-		p.advanceLocked(part)
-	}
-}
-
-func hostPort(host string, port int32) string { return net.JoinHostPort(host, strconv.Itoa(int(port))) }

@@ -397,12 +397,6 @@ func (l *Letters) atCoordinator(ctx context.Context, request func(*sarama.Broker
 	}
 }
 
-// retryable reports whether code is known to be transient.
-func retryable(code sarama.KError) bool {
-	v, known := classify(code)
-	return known && v.class == classTransient
-}
-
 // recordOf converts a dead letter to a record, and restores its id and partition key from its headers.
 func recordOf(m *sarama.ConsumerMessage) *router.Record {
 	rec := &router.Record{

@@ -175,6 +175,19 @@ func (e entry) orderingKey() []byte {
 	return e.key()
 }
 
+// header returns the value of the first header with that name, or nil.
+func (e entry) header(name string) []byte {
+	f := e.fields()
+	f.bytes() // key
+	f.bytes() // value
+	for range f.count() {
+		if key, value := f.bytes(), f.bytes(); string(key) == name {
+			return value
+		}
+	}
+	return nil
+}
+
 // optional returns the fields after the position. Either may be nil.
 func (e entry) optional() (partitionKey, trace []byte) {
 	f := fieldReader{e[entryFixed+e.bodySize():]}

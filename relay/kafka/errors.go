@@ -62,22 +62,6 @@ type codeInfo struct {
 	reason string
 }
 
-// Reasons of a stalled topic, see [Stall].
-const (
-	StallMissing        = "missing"
-	StallNotAuthorized  = "not_authorized"
-	StallNoLeader       = "no_leader"
-	StallReplicas       = "not_enough_replicas"
-	StallConfiguration  = "configuration"
-	StallCreation       = "creation_failed"
-	StallProducerID     = "no_producer_id"
-	StallPolicy         = "policy"
-	StallPoison         = "poison"
-	StallUnreachable    = "unreachable"
-	StallPartitionsGone = "partitions_gone"
-	StallFailing        = "failing" // for any other cause
-)
-
 // errorCodes classifies the brokers' error codes. Codes 3 and 6 can also arrive while an appended batch waits for its
 // replicas, hence maybeAppended. An unlisted code is logged and treated as transient: an outage must never drop a
 // record.
@@ -150,6 +134,12 @@ func classify(code sarama.KError) (info codeInfo, known bool) {
 		info = codeInfo{class: classTransient, maybeAppended: true}
 	}
 	return info, known
+}
+
+// retryable reports whether code is known to be transient.
+func retryable(code sarama.KError) bool {
+	v, known := classify(code)
+	return known && v.class == classTransient
 }
 
 // classOfError classifies an error. One that wraps no broker's code is transient.

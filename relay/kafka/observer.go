@@ -60,16 +60,3 @@ func (p *Publisher) observeCommit() {
 		p.opts.Observer.Delivered()
 	}
 }
-
-// header returns the value of the first header with that name, or nil.
-func (e entry) header(name string) []byte {
-	f := e.fields()
-	f.bytes() // key
-	f.bytes() // value
-	for range f.count() {
-		if key, value := f.bytes(), f.bytes(); string(key) == name {
-			return value
-		}
-	}
-	return nil
-}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"outbox-relay/internal/support/quote"
+	"outbox-relay/router"
 )
 
 // The reasons of a [PoisonError]. The set is fixed, so a metric may be labelled by it.
@@ -79,4 +80,22 @@ func (e *PoisonError) Detail() string {
 		text += fmt.Sprintf(" partition %d", e.Partition)
 	}
 	return fmt.Sprintf("%s, %d bytes", text, e.Size)
+}
+
+// poisonOfRecordLocked returns the error for a record that is rejected before it is queued.
+func (p *Publisher) poisonOfRecordLocked(
+	reason string, err error, rec *router.Record, layout entryLayout, seq uint64,
+) *PoisonError {
+	dst := make([]byte, layout.size)
+	layout.put(dst, rec, seq, p.originIndexLocked(rec))
+	return p.poisonOfEntryLocked(dst, rec.Topic, rec.Partition, reason, err)
+}
+
+// poisonOfEntryLocked returns the error that describes a rejected entry.
+func (p *Publisher) poisonOfEntryLocked(e entry, topic string, partition int32, reason string, err error) *PoisonError {
+	id, position := e.idAndPosition()
+	return &PoisonError{
+		Reason: reason, Topic: topic, Partition: partition, Table: p.origins[e.origin()].table, ID: id, Position: position,
+		Seq: e.seq(), Size: aloneSize(e.bodySize()), Err: p.withGzipAdviceLocked(err, topic, e),
+	}
 }

@@ -343,3 +343,19 @@ func (p *Publisher) halt(head poisonHead, e *PoisonError) []poisonHead {
 	p.signalProgressLocked()
 	return append(more, p.unlockAndTakePoisons()...)
 }
+
+// markHaltedLocked halts a partition permanently at its head. Its records stay in the buffer, so nothing may go on
+// waiting for them to be resolved or acknowledged.
+func (p *Publisher) markHaltedLocked(part *partition, e *PoisonError) {
+	part.halted = e
+	for _, b := range part.queue {
+		p.haltedRecords += b.count
+		part.topic.unblock(b)
+		p.forgetReplacementsLocked(b)
+	}
+	p.resumePoisonLocked()
+
+	part.stall, part.stalledSince = StallPoison, time.Now()
+	p.metrics.errors[classPoison].Inc()
+	p.signalProgressLocked()
+}

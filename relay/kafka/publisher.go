@@ -205,6 +205,14 @@ func (p *Publisher) Run(ctx context.Context) error {
 	return err
 }
 
+// stopWithErrorLocked makes Run return err, unless an earlier error has already stopped it.
+func (p *Publisher) stopWithErrorLocked(err error) {
+	if p.fatal == nil {
+		p.fatal = err
+	}
+	p.stop()
+}
+
 // spawn runs f in a goroutine that Run waits for.
 func (p *Publisher) spawn(f func(ctx context.Context)) {
 	p.tasks.Go(func() { f(p.ctx) })
@@ -360,6 +368,14 @@ func (p *Publisher) awaitProgressLocked(ctx context.Context) error {
 	return nil
 }
 
+// signalProgressLocked wakes the goroutines that wait in Drain or Commit.
+func (p *Publisher) signalProgressLocked() {
+	if p.progressWaiters > 0 {
+		close(p.progressed)
+		p.progressed = make(chan struct{})
+	}
+}
+
 // unlockAndRunCallbacks releases the lock, and then handles the losses and poison records that were found while it was
 // held. That can call Options.Lost, Judge, Acked and Poisoned, and can take the lock again.
 func (p *Publisher) unlockAndRunCallbacks() { p.resolvePoison(p.unlockAndTakePoisons()) }
@@ -490,24 +506,6 @@ func (p *Publisher) originIndexLocked(rec *router.Record) uint32 {
 	}
 	p.recentOrigin = i
 	return i
-}
-
-// poisonOfRecordLocked returns the error for a record that is rejected before it is queued.
-func (p *Publisher) poisonOfRecordLocked(
-	reason string, err error, rec *router.Record, layout entryLayout, seq uint64,
-) *PoisonError {
-	dst := make([]byte, layout.size)
-	layout.put(dst, rec, seq, p.originIndexLocked(rec))
-	return p.poisonOfEntryLocked(dst, rec.Topic, rec.Partition, reason, err)
-}
-
-// poisonOfEntryLocked returns the error that describes a rejected entry.
-func (p *Publisher) poisonOfEntryLocked(e entry, topic string, partition int32, reason string, err error) *PoisonError {
-	id, position := e.idAndPosition()
-	return &PoisonError{
-		Reason: reason, Topic: topic, Partition: partition, Table: p.origins[e.origin()].table, ID: id, Position: position,
-		Seq: e.seq(), Size: aloneSize(e.bodySize()), Err: p.withGzipAdviceLocked(err, topic, e),
-	}
 }
 
 // countAcceptedLocked counts a record as outstanding. size is that of its entry.

@@ -10,7 +10,6 @@ import (
 
 	"outbox-relay/internal/kafka/admin"
 	"outbox-relay/internal/kafka/conn"
-	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/quote"
 )
@@ -367,29 +366,6 @@ func (p *Publisher) markHeadPoisonLocked(part *partition, reason string, err err
 	b.poison = p.poisonOfEntryLocked(b.first(), part.topic.name, part.index, reason, err)
 }
 
-// stopWithErrorLocked makes Run return err, unless an earlier error has already stopped it.
-func (p *Publisher) stopWithErrorLocked(err error) {
-	if p.fatal == nil {
-		p.fatal = err
-	}
-	p.stop()
-}
-
-// markRecoveredLocked ends a partition's stall and its use of the slowConn.
-func (p *Publisher) markRecoveredLocked(part *partition) {
-	if part.awaitsReplicas {
-		part.awaitsReplicas = false
-		p.assignSenderLocked(part)
-	}
-	if part.stall != "" {
-		part.stall = ""
-		if part.topic.stalledParts("") == 0 {
-			p.opts.Logger.Info("topic is no longer stalled", "topic", part.topic.name)
-		}
-	}
-	part.topic.stall = ""
-}
-
 // acknowledge reports acknowledged batches to the caller and frees their memory. The batches have left their
 // partitions, so it reads them without the lock.
 func (p *Publisher) acknowledge(acked []*batch, r *request) {
@@ -444,51 +420,4 @@ func (p *Publisher) reportAcked(acked []*batch) (replacements int) {
 	}
 	p.opts.Acked(p.ackedSeqs)
 	return replacements
-}
-
-// noteErrorLocked records an error for [Stats], and as the cause of a stall that follows.
-func (p *Publisher) noteErrorLocked(err error) {
-	p.lastErr, p.lastErrAt = err, time.Now()
-	if e, ok := errors.AsType[*conn.Error](err); ok {
-		p.failedBrokers[e.Addr] = failedBroker{e, p.lastErrAt}
-	}
-}
-
-// stallPartitionLocked marks a partition as stalled. Its cause is the error that was last passed to noteErrorLocked.
-func (p *Publisher) stallPartitionLocked(part *partition, reason string, now time.Time) {
-	part.stallErr = p.lastErr
-	async.Notify(p.stalling)
-	if part.stall == reason || part.stall == StallPoison {
-		return
-	}
-
-	if part.stall == "" {
-		part.stalledSince = now
-	}
-	part.stall = reason
-	if part.topic.stalledParts(reason) == 1 { // log only the first partition with this reason
-		p.opts.Logger.Warn("partition stalled",
-			"topic", part.topic.name, "partition", part.index, "reason", reason, "err", p.lastErr)
-	}
-}
-
-// followLeaderHintLocked follows a broker's hint about the new leader without waiting for metadata (KIP-951).
-func (p *Publisher) followLeaderHintLocked(
-	part *partition, result *sarama.ProduceResponseBlock, resp *sarama.ProduceResponse,
-) {
-	hint := result.CurrentLeader
-	if hint == nil || hint.LeaderID < 0 || hint.LeaderEpoch <= part.leaderEpoch {
-		return
-	}
-
-	for _, e := range resp.NodeEndpoints {
-		if e.NodeID == hint.LeaderID {
-			p.updateNodeLocked(e.NodeID, hostPort(e.Host, e.Port))
-		}
-	}
-	if p.nodes[hint.LeaderID] == nil {
-		return // without the leader's address, the partition waits for metadata
-	}
-	part.leader, part.leaderEpoch = hint.LeaderID, hint.LeaderEpoch
-	p.assignSenderLocked(part)
 }

@@ -152,30 +152,6 @@ func (p *Publisher) delayLocked(part *partition) {
 	p.clock.arm(part.notBefore)
 }
 
-// markHaltedLocked halts a partition permanently at its head. Its records stay in the buffer, so nothing may go on
-// waiting for them to be resolved or acknowledged.
-func (p *Publisher) markHaltedLocked(part *partition, e *PoisonError) {
-	part.halted = e
-	for _, b := range part.queue {
-		p.haltedRecords += b.count
-		part.topic.unblock(b)
-		p.forgetReplacementsLocked(b)
-	}
-	p.resumePoisonLocked()
-
-	part.stall, part.stalledSince = StallPoison, time.Now()
-	p.metrics.errors[classPoison].Inc()
-	p.signalProgressLocked()
-}
-
-// signalProgressLocked wakes the goroutines that wait in Drain or Commit.
-func (p *Publisher) signalProgressLocked() {
-	if p.progressWaiters > 0 {
-		close(p.progressed)
-		p.progressed = make(chan struct{})
-	}
-}
-
 // routeLocked moves a topic's unrouted records to their partitions, in order, as far as the topic's state allows.
 func (p *Publisher) routeLocked(t *topic) {
 	if len(t.parts) == 0 || t.limitsAt.IsZero() {

@@ -506,16 +506,3 @@ func (s *sender) awaitAllowed(ctx context.Context) bool {
 	}
 	return ctx.Err() == nil
 }
-
-// produceVersion returns the newest version of Produce that the configured protocol allows. Version 8 adds record
-// errors (KIP-467), and version 10 the new leader (KIP-951).
-func (s *settings) produceVersion() int16 {
-	switch {
-	case s.version.IsAtLeast(sarama.V3_7_0_0):
-		return 10
-	case s.version.IsAtLeast(sarama.V2_4_0_0):
-		return 8
-	default:
-		return 7
-	}
-}

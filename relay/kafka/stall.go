@@ -2,11 +2,30 @@ package kafka
 
 import (
 	"errors"
+	"fmt"
 	"time"
+
+	"outbox-relay/internal/support/async"
 )
 
 // Most stalls are recognized by their error code. This file finds the other partitions that make no progress: those
 // that keep failing for any reason, and those that wait without an error while other partitions are acknowledged.
+
+// Reasons of a stalled topic, see [Stall].
+const (
+	StallMissing        = "missing"
+	StallNotAuthorized  = "not_authorized"
+	StallNoLeader       = "no_leader"
+	StallReplicas       = "not_enough_replicas"
+	StallConfiguration  = "configuration"
+	StallCreation       = "creation_failed"
+	StallProducerID     = "no_producer_id"
+	StallPolicy         = "policy"
+	StallPoison         = "poison"
+	StallUnreachable    = "unreachable"
+	StallPartitionsGone = "partitions_gone"
+	StallFailing        = "failing" // for any other cause
+)
 
 const (
 	// failuresBeforeStall is how often a partition's first batch may fail, for at least stallAfter, before it stalls.
@@ -18,6 +37,66 @@ const (
 )
 
 var errLeftBehind = errors.New("it makes no progress while other partitions do")
+
+// stallPartitionLocked marks a partition as stalled. Its cause is the error that was last passed to noteErrorLocked.
+func (p *Publisher) stallPartitionLocked(part *partition, reason string, now time.Time) {
+	part.stallErr = p.lastErr
+	async.Notify(p.stalling)
+	if part.stall == reason || part.stall == StallPoison {
+		return
+	}
+
+	if part.stall == "" {
+		part.stalledSince = now
+	}
+	part.stall = reason
+	if part.topic.stalledParts(reason) == 1 { // log only the first partition with this reason
+		p.opts.Logger.Warn("partition stalled",
+			"topic", part.topic.name, "partition", part.index, "reason", reason, "err", p.lastErr)
+	}
+}
+
+// markRecoveredLocked ends a partition's stall and its use of the slowConn.
+func (p *Publisher) markRecoveredLocked(part *partition) {
+	if part.awaitsReplicas {
+		part.awaitsReplicas = false
+		p.assignSenderLocked(part)
+	}
+	if part.stall != "" {
+		part.stall = ""
+		if part.topic.stalledParts("") == 0 {
+			p.opts.Logger.Info("topic is no longer stalled", "topic", part.topic.name)
+		}
+	}
+	part.topic.stall = ""
+}
+
+// stallTopicLocked marks a whole topic as stalled. err may be nil.
+func (p *Publisher) stallTopicLocked(t *topic, reason string, err error, now time.Time) {
+	t.stallErr = err
+	async.Notify(p.stalling)
+	if err != nil {
+		p.noteErrorLocked(fmt.Errorf("topic %s: %w", t.name, err))
+	}
+	if t.markStalled(reason, now) {
+		p.opts.Logger.Warn("topic stalled", "topic", t.name, "reason", reason)
+	}
+}
+
+// endTopicStallLocked ends a topic's stall and retries its partitions at once.
+func (p *Publisher) endTopicStallLocked(t *topic) {
+	t.stall = ""
+	p.opts.Logger.Info("topic is no longer stalled", "topic", t.name)
+	for _, part := range t.parts {
+		part.notBefore, part.failures = time.Time{}, 0
+		p.advanceLocked(part)
+	}
+}
+
+// waitedTooLong reports whether the partition's first batch has waited long enough to count as stalled.
+func (part *partition) waitedTooLong(now time.Time) bool {
+	return len(part.queue) > 0 && now.Sub(part.queue[0].openedAt) > stallAfter
+}
 
 // countFailureLocked counts a failed attempt to send a partition's head, and stalls the partition if the failures
 // persist. It does not overwrite a more specific reason for a stall.

@@ -174,6 +174,14 @@ func (part *partition) stuckSince() time.Time {
 	return part.queue[0].openedAt
 }
 
+// noteErrorLocked records an error for [Stats], and as the cause of a stall that follows.
+func (p *Publisher) noteErrorLocked(err error) {
+	p.lastErr, p.lastErrAt = err, time.Now()
+	if e, ok := errors.AsType[*conn.Error](err); ok {
+		p.failedBrokers[e.Addr] = failedBroker{e, p.lastErrAt}
+	}
+}
+
 // failedBroker is the latest failure to connect to a broker.
 type failedBroker struct {
 	err *conn.Error
