@@ -156,13 +156,17 @@ func (b *batch) stopCounting(c *chunks) {
 	for _, chunk := range b.chunks {
 		b.uncounted += int64(cap(chunk))
 	}
-	c.used, c.uncounted = c.used-b.uncounted, c.uncounted+b.uncounted
+	c.used -= b.uncounted
+	c.uncounted += b.uncounted
 }
 
 // release frees the batch's chunks.
 func (b *batch) release(c *chunks) {
 	// Undo stopCounting first, because put subtracts every chunk from used.
-	c.used, c.uncounted, b.uncounted = c.used+b.uncounted, c.uncounted-b.uncounted, 0
+	c.used += b.uncounted
+	c.uncounted -= b.uncounted
+	b.uncounted = 0
+
 	for i, chunk := range b.chunks {
 		c.put(chunk)
 		b.chunks[i] = nil

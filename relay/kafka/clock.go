@@ -37,7 +37,8 @@ func newClock() *clock {
 func (c *clock) arm(at time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if at.IsZero() || !c.at.IsZero() && !at.Before(c.at) {
+	firesInTime := !c.at.IsZero() && !c.at.After(at)
+	if at.IsZero() || firesInTime {
 		return
 	}
 	c.at = at

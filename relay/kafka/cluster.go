@@ -183,20 +183,22 @@ func (p *Publisher) applyTopicMetadataLocked(t *topic, m *sarama.TopicMetadata, 
 
 	// A topic neither loses partitions nor gets its old id back, so such metadata comes from a broker that lags.
 	id := idOf(m)
-	lostPartitions := id == t.id && len(m.Partitions) < len(t.parts)
-	if id != "" && (id == t.formerID || lostPartitions) {
+	hasFormerID := id != "" && id == t.formerID
+	lostPartitions := id != "" && id == t.id && len(m.Partitions) < len(t.parts)
+	if hasFormerID || lostPartitions {
 		p.scheduleRefreshLocked(t, retryMax)
 		return
 	}
 
-	first, recreated := len(t.parts) == 0, t.id != "" && id != "" && t.id != id
+	first := len(t.parts) == 0
+	recreated := t.id != "" && id != "" && t.id != id
 	if recreated {
 		p.noteRecreatedLocked(t, id)
-	}
-	// noteRecreatedLocked knows only of acknowledged offsets. The checkpoint may show that an earlier process wrote to the
-	// topic.
-	if recreated && p.recreatedSinceWritten(t, id) {
-		p.reportLostTopicLocked(t.name, id)
+		// noteRecreatedLocked knows only of acknowledged offsets. The checkpoint may show that an earlier process wrote to
+		// the topic.
+		if p.recreatedSinceWritten(t, id) {
+			p.reportLostTopicLocked(t.name, id)
+		}
 	}
 
 	t.metaAt = now
@@ -279,10 +281,14 @@ func (p *Publisher) loseCheckpointTopicLocked(t *topic) {
 // distributed again, unless a partition has halted. resizeLocked returns false if that cannot be done yet.
 func (p *Publisher) resizeLocked(t *topic, id string, n int32, recreated bool) bool {
 	halted := slices.ContainsFunc(t.parts, func(part *partition) bool { return part.halted != nil })
-	switch have := int32(len(t.parts)); {
+	have := int32(len(t.parts))
+	// A topic never loses partitions, so a lower count reveals a re-created topic even on brokers without topic ids.
+	recreatedWithOtherCount := n < have || (recreated && n != have)
+
+	switch {
 	case have == 0:
 		p.addPartitionsLocked(t, n)
-	case !halted && (n < have || n > have && recreated):
+	case recreatedWithOtherCount && !halted:
 		return p.redistributeLocked(t, id, n)
 	case n > have:
 		if t.grownTo != n {

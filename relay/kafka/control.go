@@ -223,8 +223,7 @@ func (c *control) runRound(ctx context.Context) error {
 
 // requestError says what was requested, unless err already explains a failed connection.
 func requestError(what string, err error) error {
-	var connect *conn.Error
-	if errors.As(err, &connect) {
+	if _, ok := errors.AsType[*conn.Error](err); ok {
 		return err
 	}
 	return fmt.Errorf("requesting %s: %w", what, err)

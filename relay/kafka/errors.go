@@ -144,8 +144,7 @@ func retryable(code sarama.KError) bool {
 
 // classOfError classifies an error. One that wraps no broker's code is transient.
 func classOfError(err error) class {
-	var code sarama.KError
-	if errors.As(err, &code) {
+	if code, ok := errors.AsType[sarama.KError](err); ok {
 		v, _ := classify(code)
 		return v.class
 	}

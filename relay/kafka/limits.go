@@ -53,7 +53,8 @@ func (c *control) readLimits(ctx context.Context, meta *sarama.MetadataResponse,
 	p.mu.Lock()
 	for _, m := range meta.Topics {
 		t := p.topics[m.Name]
-		if t != nil && len(m.Partitions) > 0 && (t.limitsStale || t.checking || now.Sub(t.limitsAt) >= refreshEvery) {
+		exists := t != nil && len(m.Partitions) > 0
+		if exists && (t.limitsStale || t.checking || now.Sub(t.limitsAt) >= refreshEvery) {
 			req.Resources = append(req.Resources,
 				&sarama.ConfigResource{Type: sarama.TopicResource, Name: m.Name, ConfigNames: limitNames})
 		}
@@ -92,7 +93,8 @@ func (c *control) readLimits(ctx context.Context, meta *sarama.MetadataResponse,
 	for _, r := range req.Resources {
 		t := p.topics[r.Name]
 		if l := limitsOf(configs[r.Name], p.opts.codec); l != t.limits {
-			t.limits, t.peakAge = l, 0
+			t.limits = l
+			t.peakAge = 0 // it was a fraction of the old limit
 		}
 		t.limitsAt, t.limitsStale = time.Now(), false
 		// The metadata of this refresh counts from now too. Otherwise, slow responses could make it stale on arrival every

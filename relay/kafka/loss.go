@@ -218,7 +218,8 @@ func (p *Publisher) acceptOffsetLocked(part *partition, b *batch, offset int64) 
 	// A batch that was sent by name may have reached a re-created topic with another number of partitions, and so the
 	// wrong partition for its keys. It waits for new metadata. If the topic is unchanged, the broker recognizes the resend
 	// as a duplicate.
-	if (movedBack || suspectZero) && b.topicID == "" {
+	sentByName := b.topicID == ""
+	if sentByName && (movedBack || suspectZero) {
 		t.outdatedAt = time.Now()
 		p.scheduleRefreshLocked(t, 0)
 		return false
@@ -227,7 +228,8 @@ func (p *Publisher) acceptOffsetLocked(part *partition, b *batch, offset int64) 
 	if newlyWritten && !t.isCheckpoint {
 		p.opts.Cluster.Topics.Wrote(p.opts.Cluster.ID(), t.name, t.id)
 	}
-	part.nextOffset, part.lossReported = offset+int64(b.count), false
+	part.nextOffset = offset + int64(b.count)
+	part.lossReported = false // no earlier report covers this batch
 	p.opts.Cluster.Topics.Reached(part.key, part.nextOffset)
 	return true
 }

@@ -202,8 +202,8 @@ func (o Options) settings() (*settings, error) {
 	if s.Idle < 0 || s.MaxThrottle < 0 {
 		invalid("Idle and MaxThrottle must not be negative")
 	}
-	if c := s.CreateTopics; c.Enabled &&
-		(c.Partitions == 0 || c.Partitions < -1 || c.ReplicationFactor == 0 || c.ReplicationFactor < -1) {
+	badCount := func(n int32) bool { return n == 0 || n < -1 }
+	if c := s.CreateTopics; c.Enabled && (badCount(c.Partitions) || badCount(int32(c.ReplicationFactor))) {
 		invalid("create topics: %d partitions, replication factor %d: each is above 0, or -1 for the broker's default",
 			c.Partitions, c.ReplicationFactor)
 	}
@@ -241,7 +241,8 @@ func (s *settings) applyDefaults() {
 	if s.Cluster == nil {
 		s.Cluster = new(conn.Identity)
 	}
-	if s.reportsLosses = s.Lost != nil; !s.reportsLosses {
+	s.reportsLosses = s.Lost != nil
+	if s.Lost == nil {
 		s.Lost = func(loss.Loss) {}
 	}
 	s.ClientID = cmp.Or(s.ClientID, defaultClientID)

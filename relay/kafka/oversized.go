@@ -36,7 +36,8 @@ func (p *Publisher) withGzipAdviceLocked(err error, topic string, e entry) error
 type byteBudget int
 
 func (b *byteBudget) Write(data []byte) (int, error) {
-	if *b -= byteBudget(len(data)); *b < 0 {
+	*b -= byteBudget(len(data))
+	if *b < 0 {
 		return 0, io.ErrShortWrite
 	}
 	return len(data), nil

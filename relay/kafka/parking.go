@@ -137,8 +137,9 @@ func (p *Publisher) canParkLocked(t *topic, e entry) bool {
 // Nothing of the partition is in flight, so no record overtakes an earlier one of its key.
 func (p *Publisher) divertParkedLocked(part *partition) bool {
 	k, b := p.parking, part.queue[0]
-	// A head that has been sent was checked then, and must be resent unchanged.
-	if k == nil || b.numbered || b.maybeAppended || k.loaded && len(k.keys) == 0 {
+	nothingParked := k == nil || (k.loaded && len(k.keys) == 0)
+	sentBefore := b.numbered || b.maybeAppended // such a head was checked then, and must be resent unchanged
+	if nothingParked || sentBefore {
 		return false
 	}
 	// load waits for open transactions. If this dead letter were sent, load would wait for the dead letter's transaction,

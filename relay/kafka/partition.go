@@ -95,13 +95,14 @@ type partition struct {
 // sendable reports whether the head should be sent now, ignoring notBefore. A head that is sealed or has another batch
 // behind it cannot grow, so it does not wait for a flush.
 func (part *partition) sendable() bool {
-	return len(part.queue) > 0 && part.inFlight == nil && part.halted == nil && part.topic.outdatedAt.IsZero() &&
-		(part.due || part.unsentBytes >= sendThreshold || len(part.queue) > 1 || part.queue[0].sealed)
+	maySend := len(part.queue) > 0 && part.inFlight == nil && part.halted == nil && part.topic.outdatedAt.IsZero()
+	return maySend && (part.due || part.unsentBytes >= sendThreshold || len(part.queue) > 1 || part.queue[0].sealed)
 }
 
 // delivers reports whether records for the partition can be expected to get through.
 func (part *partition) delivers() bool {
-	return part.leader != unknownLeader && (part.stall == "" || len(part.queue) == 0)
+	stalled := part.stall != "" && len(part.queue) > 0
+	return part.leader != unknownLeader && !stalled
 }
 
 // openBatch returns the last batch if it is not sealed, or nil.

@@ -127,7 +127,8 @@ func (s *sender) shouldSend() bool {
 		if part.sender != s { // the partition has moved to another sender
 			continue
 		}
-		anyReady, size = true, size+part.unsentBytes
+		anyReady = true
+		size += part.unsentBytes
 		if len(s.requests) == 0 || size >= minPipelined {
 			return len(s.requests) < maxInFlight
 		}

@@ -67,7 +67,8 @@ func (p *Publisher) queueFailedCheckLocked(rec *router.Record, layout entryLayou
 		return bad
 	}
 	reason, _ := checkAlways(rec.Topic, layout.size, rec.TimestampMillis, rec.Partition)
-	return p.queueRejectedLocked(rec, layout, bad, reason != "")
+	alwaysPoison := reason != ""
+	return p.queueRejectedLocked(rec, layout, bad, alwaysPoison)
 }
 
 // queueRejectedLocked queues a poison record in a batch of its own, so that it is resolved in its turn. It returns bad

@@ -410,7 +410,8 @@ func (p *Publisher) awaitRoomLocked(ctx context.Context, n int) error {
 		}
 
 		// An empty buffer accepts any record. Otherwise a record that is larger than the buffer would wait forever.
-		if p.chunks.used == 0 || p.chunks.used+int64(n) <= p.opts.Window && (p.txn == nil || p.txn.admitsLocked(n)) {
+		fits := p.chunks.used+int64(n) <= p.opts.Window && (p.txn == nil || p.txn.admitsLocked(n))
+		if fits || p.chunks.used == 0 {
 			return nil
 		}
 

@@ -57,7 +57,8 @@ func (part *partition) hasStalledRecords() bool {
 // describeStallLocked describes a topic's stall. If nothing of the topic is stalled, Records is 0.
 func (p *Publisher) describeStallLocked(t *topic) stall.Topic {
 	s := stall.Topic{Name: t.name, Count: int32(len(t.parts)), Denied: t.stall != "" && t.stall != StallFailing}
-	s.Isolated = s.Denied || t.stall != "" && !p.respondedAt.Before(t.stalledSince) // a denial is a response
+	topicIsolated := t.stall != "" && !p.respondedAt.Before(t.stalledSince)
+	s.Isolated = s.Denied || topicIsolated // a denial is a response
 
 	var oldest *batch
 	count := func(queue []*batch) {
@@ -73,7 +74,8 @@ func (p *Publisher) describeStallLocked(t *topic) stall.Topic {
 		if part.hasStalledRecords() {
 			count(part.queue)
 			s.Partitions = append(s.Partitions, part.index)
-			s.Isolated = s.Isolated || part.stall != "" && p.respondedAt.After(part.stalledSince)
+			partIsolated := part.stall != "" && p.respondedAt.After(part.stalledSince)
+			s.Isolated = s.Isolated || partIsolated
 			s.Denied = s.Denied || part.stall == StallNotAuthorized || part.stall == StallMissing
 		}
 	}
@@ -169,8 +171,11 @@ func (r *recall) fromPartition(part *partition) {
 // flight. Such a head stays whole, and so does a head that may be in the log.
 func (r *recall) fromQueue(queue []*batch, sending bool) []*batch {
 	if r.take && len(queue) > 0 {
-		// The probe gets a chunk of its own size, so that a thousand stalled partitions do not fill the buffer.
-		if head := queue[0]; !sending && !head.maybeAppended && !head.numbered && (head.count > 1 || head.resequenced == 0) {
+		head := queue[0]
+		staysWhole := sending || head.maybeAppended || head.numbered
+		alreadyProbe := head.count == 1 && head.resequenced > 0 // from an earlier Recall
+		if !staysWhole && !alreadyProbe {
+			// The probe gets a chunk of its own size, so that a thousand stalled partitions do not fill the buffer.
 			first := head.first()
 			probe := &batch{openedAt: head.openedAt, sealed: true, poison: head.poison, alwaysPoison: head.alwaysPoison}
 			probe.chunks = [][]byte{r.p.chunks.exact(len(first))}

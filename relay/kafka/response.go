@@ -37,7 +37,8 @@ func (p *Publisher) handleResponse(r *request, resp *sarama.ProduceResponse, err
 
 	if resp != nil {
 		p.respondedAt = time.Now()
-		s.respondedAt, s.timeouts = p.respondedAt, 0
+		s.respondedAt = p.respondedAt
+		s.timeouts = 0
 		if r.link == s.link {
 			s.responseTime.record(p.respondedAt.Sub(r.sentAt))
 		}
@@ -68,8 +69,10 @@ func (p *Publisher) handleResponse(r *request, resp *sarama.ProduceResponse, err
 			p.retryUnknownLocked(part, err)
 		case result.Err == sarama.ErrRequestTimedOut && r.timeout == shortTimeout:
 			p.retryAfterShortTimeoutLocked(part)
-		case p.handleResultLocked(part, result, resp):
-			acked = append(acked, r.batches[i])
+		default:
+			if p.handleResultLocked(part, result, resp) {
+				acked = append(acked, r.batches[i])
+			}
 		}
 		p.advanceLocked(part)
 	}
@@ -178,7 +181,8 @@ func (p *Publisher) handleResultLocked(
 			return false
 		}
 
-		b.offset, part.ackedAt = result.Offset, p.respondedAt
+		b.offset = result.Offset
+		part.ackedAt = p.respondedAt
 		p.noteAgeLocked(part.topic, b, p.respondedAt)
 		part.pop()
 		part.failures = 0
@@ -217,7 +221,8 @@ func (p *Publisher) handleResultLocked(
 	case classConfiguration:
 		// Waiting does not resolve these errors, so the partition stalls at once. The exception is a missing topic, because
 		// brokers briefly report a new topic as missing.
-		if info.stall != StallMissing || now.Sub(b.openedAt) > stallAfter && !part.topic.beingCreated(now) {
+		topicMayBeNew := now.Sub(b.openedAt) <= stallAfter || part.topic.beingCreated(now)
+		if info.stall != StallMissing || !topicMayBeNew {
 			p.stallPartitionLocked(part, info.stall, now)
 		}
 		p.retryLaterLocked(part, info.class)

@@ -51,7 +51,8 @@ func (c *control) survey(ctx context.Context) {
 
 	// The cleanup deletes rows once a survey is confirmed. So every re-created topic must have been reported, and the ends
 	// of the partitions must have been checked since their last elections.
-	if err != nil || !p.reportRecreated(s.Compare(p.opts.Cluster.ID(), found), found) || !p.tails.ensureChecked(shown) {
+	allReported := err == nil && p.reportRecreated(s.Compare(p.opts.Cluster.ID(), found), found)
+	if !allReported || !p.tails.ensureChecked(shown) {
 		c.surveyAt, c.surveyFailed = time.Now().Add(surveyRetry), true
 		return
 	}

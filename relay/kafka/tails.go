@@ -170,7 +170,8 @@ func (c *tailChecker) round(ctx context.Context, epochs leaderEpochs) {
 				if witnesses == nil { // however long the first attempt took, there is time for a second
 					deadline = time.Now().Add(tailsPatience)
 				}
-				short[t.partitionID], undecided = t.ackedEnd, true
+				short[t.partitionID] = t.ackedEnd
+				undecided = true
 				witnesses = leaderLast(meta.Brokers, t.leader)
 			}
 		}

@@ -83,7 +83,8 @@ func (p *Publisher) readTails(ctx context.Context, meta *sarama.MetadataResponse
 				t.epoch = epochs[t.partitionID]
 				all = append(all, t)
 			case t.leader != "":
-				all, byLeader[t.leader] = append(all, t), append(byLeader[t.leader], t)
+				all = append(all, t)
+				byLeader[t.leader] = append(byLeader[t.leader], t)
 			}
 		}
 	}

@@ -131,7 +131,8 @@ func (t *topic) unblock(b *batch) {
 // future and the topic accepts any age. Reading the time for every record would cost as much as taking the lock.
 func (t *topic) timeForCheck(millis int64) time.Time {
 	l := &t.limits
-	if !l.checkTime || l.before == unlimited && millis <= t.lastNow {
+	validAtAnyTime := l.before == unlimited && millis <= t.lastNow
+	if !l.checkTime || validAtAnyTime {
 		return time.Time{}
 	}
 	now := time.Now()

@@ -258,9 +258,13 @@ func (p *Publisher) failTxnLocked(err error) {
 func (t *transaction) abortOnStop() {
 	p := t.p
 	p.mu.Lock()
-	used, open := p.fatal == nil && t.failure == nil && t.lastJoined > 0, t.lastJoined == p.sendingTxn
+	failed := p.fatal != nil || t.failure != nil
+	used, open := t.lastJoined > 0, t.lastJoined == p.sendingTxn
 	p.unlockAndRunCallbacks()
-	if !used || !open && !txn.DropsMarkers(t.coordinator) {
+	if failed || !used {
+		return
+	}
+	if !open && !txn.DropsMarkers(t.coordinator) {
 		return
 	}
 
@@ -317,8 +321,7 @@ func (t *transaction) begin(ctx context.Context) bool {
 // the publisher.
 func (t *transaction) noteFailureLocked(ctx context.Context, err error) bool {
 	t.p.noteErrorLocked(err)
-	var e *txn.Error
-	if errors.As(err, &e) && (e.Refused() || e.Missing()) {
+	if e, ok := errors.AsType[*txn.Error](err); ok && (e.Refused() || e.Missing()) {
 		t.p.metrics.errors[classConfiguration].Inc()
 		return true
 	}
@@ -332,8 +335,7 @@ func (t *transaction) noteFailureLocked(ctx context.Context, err error) bool {
 func (t *transaction) retryRefused(ctx context.Context, call func(context.Context) error) error {
 	for failures := 0; ; failures++ {
 		err := call(ctx)
-		var e *txn.Error
-		if !errors.As(err, &e) || !e.Refused() {
+		if e, ok := errors.AsType[*txn.Error](err); !ok || !e.Refused() {
 			return err
 		}
 		t.p.mu.Lock()
@@ -409,7 +411,10 @@ func (t *transaction) addPartitions(ctx context.Context) bool {
 		}
 		p.unlockAndRunCallbacks()
 
-		if err != nil && (!retry || !t.backOff(ctx, failures)) {
+		if err == nil {
+			continue // more partitions may have asked to join meanwhile
+		}
+		if !retry || !t.backOff(ctx, failures) {
 			return false
 		}
 	}
@@ -484,11 +489,11 @@ func (t *transaction) signalDueLocked() {
 	if t.signaled || t.records == 0 || p.openTxn != p.sendingTxn {
 		return
 	}
-	if !t.flushed && t.records < maxTxnRecords && t.bytes < maxTxnBytes && time.Since(t.openedAt) < t.maxAge() {
-		return
+	full := t.records >= maxTxnRecords || t.bytes >= maxTxnBytes
+	if t.flushed || full || time.Since(t.openedAt) >= t.maxAge() {
+		t.signaled = true
+		async.Notify(t.due)
 	}
-	t.signaled = true
-	async.Notify(t.due)
 }
 
 // uncommittedLocked counts the records that are acknowledged but not committed. t may be nil.
