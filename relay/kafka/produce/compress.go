@@ -23,7 +23,7 @@ type compressor struct {
 // boundedWriter collects a codec's output, and fails once that is larger than the input.
 type boundedWriter struct {
 	buf   []byte
-	limit int // of buf
+	limit int // the greatest length of buf
 }
 
 var errNotSmaller = errors.New("it does not get smaller")
@@ -50,11 +50,14 @@ func (c *compressor) append(dst, src []byte, codec sarama.CompressionCodec) ([]b
 	case sarama.CompressionGZIP:
 		dst, err = c.appendGzip(dst, src)
 	case sarama.CompressionSnappy:
+		// Kafka's Java client wraps snappy's blocks in the framing of the xerial library.
 		c.snappyOut = xerial.Encode(c.snappyOut[:0], src)
 		dst = append(dst, c.snappyOut...)
 	default:
 		err = errNotSmaller
 	}
+
+	// A batch is valid without compression too, so a codec's error need not be reported.
 	if err != nil || len(dst)-from >= len(src) {
 		return append(dst[:from], src...), false
 	}
@@ -90,7 +93,7 @@ func (c *compressor) appendStreamed(codec interface {
 	if closeErr := codec.Close(); err == nil {
 		err = closeErr
 	}
-	dst, c.output.buf = c.output.buf, nil
+	dst, c.output.buf = c.output.buf, nil // the writer must not keep a huge request's buffer alive
 	return dst, err
 }
 

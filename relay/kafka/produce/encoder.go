@@ -7,6 +7,12 @@ import (
 	"github.com/IBM/sarama"
 )
 
+// The formats of a request and a record batch are specified at https://kafka.apache.org/protocol#The_Messages_Produce
+// and https://kafka.apache.org/documentation/#recordbatch.
+//
+// A flexible version (KIP-482) writes the length of a string or an array as a uvarint of the length plus one, so that 0
+// can mean null. It also ends each structure with a list of tagged fields, which this encoder leaves empty.
+
 const (
 	apiKey = 0
 	// Versions of Produce. 3 has record batches, 5 adds the log start offset to the response, 8 names rejected records
@@ -51,7 +57,7 @@ func RecordSize(fields int, millisDelta, offsetDelta int64) int {
 
 // bodySize is RecordSize without the length prefix.
 func bodySize(fields int, millisDelta, offsetDelta int64) int {
-	return 1 + VarintSize(millisDelta) + VarintSize(offsetDelta) + fields
+	return 1 + VarintSize(millisDelta) + VarintSize(offsetDelta) + fields // 1 is the byte of attributes
 }
 
 // Head holds the fields of a request other than its batches.
@@ -85,11 +91,11 @@ type Batch struct {
 type Encoder struct {
 	out         []byte // the request
 	raw         []byte // the batch's records before compression
-	flexible    bool
-	byID        bool
-	batch       Batch
-	batchStart  int   // offset of the batch in out
-	offsetDelta int64 // offset delta of the next record
+	flexible    bool   // the request has a flexible version
+	byID        bool   // the request names its topics by id
+	batch       Batch  // the batch being encoded
+	batchStart  int    // offset of the batch in out
+	offsetDelta int64  // offset delta of the next record
 	codecs      compressor
 }
 
@@ -97,6 +103,8 @@ type Encoder struct {
 func (e *Encoder) Begin(h Head) {
 	e.flexible = h.Version >= versionFlexible
 	e.byID = h.Version >= VersionByID
+
+	// The header. Its client id has a fixed-size length even in flexible versions.
 	b := e.out[:0]
 	b = append(b, 0, 0, 0, 0) // length, set by End
 	b = binary.BigEndian.AppendUint16(b, apiKey)
@@ -106,21 +114,23 @@ func (e *Encoder) Begin(h Head) {
 	b = append(b, h.ClientID...)
 	e.out = b
 	e.appendNoTags()
+
 	switch {
 	case h.TransactionalID != nil:
 		e.appendString(*h.TransactionalID)
 	case e.flexible:
-		e.out = append(e.out, 0)
+		e.out = append(e.out, 0) // null
 	default:
-		e.out = append(e.out, 0xff, 0xff)
+		e.out = append(e.out, 0xff, 0xff) // null, as a length of -1
 	}
 	e.out = append(e.out, 0xff, 0xff) // acks=all
 	e.out = binary.BigEndian.AppendUint32(e.out, uint32(h.TimeoutMillis))
 	e.appendCount(h.Topics)
 }
 
-// Topic starts a topic with the given number of batches. A topic may appear only once in a request. Under
-// [VersionByID], name is the 16 bytes of the topic's id, and so is the key of the response's Blocks.
+// Topic starts a topic with the given number of batches. first must be set for the request's first topic. A topic may
+// appear only once in a request. Under [VersionByID], name is the 16 bytes of the topic's id, and so is the key of the
+// response's Blocks.
 func (e *Encoder) Topic(name string, batches int, first bool) {
 	if !first {
 		e.appendNoTags() // of the previous topic
@@ -138,6 +148,9 @@ func (e *Encoder) BeginBatch(b Batch) {
 	e.batch, e.offsetDelta = b, 0
 	e.out = binary.BigEndian.AppendUint32(e.out, uint32(b.Partition))
 	e.batchStart = len(e.out)
+
+	// Uncompressed records go straight into the request, after room for the length and the header that EndBatch writes.
+	// Records that will be compressed are collected in raw first.
 	if b.Codec == sarama.CompressionNone {
 		e.out = append(e.out, make([]byte, e.lengthRoom()+BatchHeader)...)
 		e.out = grown(e.out, b.Size)
@@ -176,7 +189,7 @@ func (e *Encoder) EndBatch() {
 	room := e.lengthRoom()
 	codec := e.batch.Codec
 	if codec != sarama.CompressionNone {
-		if len(e.raw) > maxReusedBuffer { // growing in steps would copy it repeatedly
+		if len(e.raw) > maxReusedBuffer { // growing out in steps would copy a huge batch repeatedly
 			e.out = grown(e.out, room+BatchHeader+len(e.raw))
 		}
 		e.out = append(e.out, make([]byte, room+BatchHeader)...)
@@ -186,24 +199,27 @@ func (e *Encoder) EndBatch() {
 			codec = sarama.CompressionNone
 		}
 	}
+
 	b := e.out[e.batchStart+room:]
 	e.putBatchHeader(b, codec)
 	if !e.flexible {
 		binary.BigEndian.PutUint32(e.out[e.batchStart:], uint32(len(b)))
 		return
 	}
+
+	// The uvarint is usually shorter than the room that was reserved for it, so the batch moves up to follow it.
 	n := binary.PutUvarint(e.out[e.batchStart:], uint64(len(b)+1))
 	e.out = e.out[:e.batchStart+n+copy(e.out[e.batchStart+n:], b)]
 	e.appendNoTags()
 }
 
-// putBatchHeader writes the header of batch b.
+// putBatchHeader fills in the first BatchHeader bytes of b, a batch whose records are complete.
 func (e *Encoder) putBatchHeader(b []byte, codec sarama.CompressionCodec) {
 	be, h := binary.BigEndian, &e.batch
-	be.PutUint64(b, 0) // base offset, assigned by the broker
-	be.PutUint32(b[8:], uint32(len(b)-12))
-	be.PutUint32(b[12:], 0xffffffff) // leader epoch, unknown
-	b[16] = 2                        // format
+	be.PutUint64(b, 0)                     // base offset, assigned by the broker
+	be.PutUint32(b[8:], uint32(len(b)-12)) // the length of what follows this field
+	be.PutUint32(b[12:], 0xffffffff)       // leader epoch, unknown
+	b[16] = 2                              // format
 	attributes := uint16(codec)
 	if h.Transactional {
 		attributes |= 1 << 4
@@ -240,12 +256,14 @@ func (e *Encoder) Forget() {
 	}
 }
 
+// appendNoTags ends a structure of a flexible version with an empty list of tagged fields.
 func (e *Encoder) appendNoTags() {
 	if e.flexible {
 		e.out = append(e.out, 0)
 	}
 }
 
+// appendCount appends the length of an array.
 func (e *Encoder) appendCount(n int) {
 	if e.flexible {
 		e.out = binary.AppendUvarint(e.out, uint64(n+1))
@@ -263,7 +281,8 @@ func (e *Encoder) appendString(s string) {
 	e.out = append(e.out, s...)
 }
 
-// grown returns b with capacity for n more bytes.
+// grown returns b with capacity for n more bytes. A new buffer gets some extra, so that it fits a slightly larger
+// batch.
 func grown(b []byte, n int) []byte {
 	if cap(b)-len(b) >= n {
 		return b

@@ -32,24 +32,29 @@ type Login interface {
 	LogIn() error
 }
 
-// Done receives a request's response or error. It runs in the connection's reader, so it must not block or call the
-// Pipe.
+// Done receives a request's response or error. It runs in the connection's reader, or within Send if the connection has
+// already ended. It must not block or call the Pipe.
 type Done func(*sarama.ProduceResponse, error)
 
-// Pipe carries produce requests over one connection. Only one goroutine may call Renew and Send. When the connection
-// ends, every request in flight gets the error.
+// Pipe carries produce requests over one connection. One goroutine, the sender, calls Renew and Send. Another, the
+// reader, calls Run. When the connection ends, every request in flight gets the error.
+//
+// A SASL session expires, so the Pipe has to log in again on the same connection. The login reads its own responses,
+// which the reader would otherwise take. So the sender only asks for the login and waits, and the reader logs in once
+// no request is in flight.
 type Pipe struct {
 	conn      net.Conn
 	version   int16
 	login     Login
-	onEnd     func()    // called once when the connection ends, before the requests fail
-	lastID    int32     // correlation id of the last request; owned by Send
-	loginAt   time.Time // when to log in again; owned by Renew, or by the reader while loginDone
-	lastWrite atomic.Int64
-	writeSize int // owned by Send
+	onEnd     func()       // called once when the connection ends, before the requests fail
+	lastID    int32        // correlation id of the last request; owned by Send
+	loginAt   time.Time    // when to log in again; the reader sets it while Renew waits
+	lastWrite atomic.Int64 // see LastWrite; in Unix nanoseconds
+	writeSize int          // owned by Send
 
+	// mu guards the fields below it.
 	mu        sync.Mutex
-	inFlight  []request
+	inFlight  []request     // oldest first, which is the order of the responses
 	loginDone chan struct{} // not nil while the reader is asked to log in; closed when it has
 	err       error         // why the connection ended
 }
@@ -65,6 +70,7 @@ type request struct {
 // ends.
 func NewPipe(conn net.Conn, version int16, login Login, onEnd func()) (*Pipe, error) {
 	p := &Pipe{conn: conn, version: version, login: login, onEnd: onEnd, loginAt: login.LogInAt(), writeSize: minWrite}
+	// An earlier call may have left a deadline. The Pipe has no timeouts: its owner closes a connection that is too slow.
 	if err := conn.SetDeadline(time.Time{}); err != nil {
 		return nil, err
 	}
@@ -77,11 +83,14 @@ func (p *Pipe) Version() int16 { return p.version }
 // Run reads responses until the connection ends.
 func (p *Pipe) Run() {
 	err := p.readResponses()
+
+	// Once err is set, Send adds no request and Renew asks for no login, so nothing is left waiting.
 	p.mu.Lock()
 	p.err = err
 	inFlight, loginDone := p.inFlight, p.loginDone
 	p.inFlight, p.loginDone = nil, nil
 	p.mu.Unlock()
+
 	p.onEnd()
 	if loginDone != nil {
 		close(loginDone)
@@ -109,12 +118,15 @@ func (p *Pipe) LastWrite() time.Time {
 // Send writes a request from an Encoder and returns when it is written. done is called exactly once, possibly before
 // Send returns.
 func (p *Pipe) Send(frame []byte, done Done) {
+	// A frame begins with its length (4 bytes), the API key (2), the version (2) and the correlation id (4).
 	p.lastID++
 	binary.BigEndian.PutUint32(frame[8:], uint32(p.lastID))
 	version := p.version
-	if version >= VersionByID {
+	if version >= VersionByID { // such a Pipe also carries requests of earlier versions
 		version = int16(binary.BigEndian.Uint16(frame[6:]))
 	}
+
+	// The request is listed before it is written, because its response may arrive before Write returns.
 	p.mu.Lock()
 	if err := p.err; err != nil {
 		p.mu.Unlock()
@@ -123,6 +135,7 @@ func (p *Pipe) Send(frame []byte, done Done) {
 	}
 	p.inFlight = append(p.inFlight, request{p.lastID, version, done})
 	p.mu.Unlock()
+
 	for len(frame) > 0 {
 		begun := time.Now()
 		n, err := p.conn.Write(frame[:min(p.writeSize, len(frame))])
@@ -137,7 +150,7 @@ func (p *Pipe) Send(frame []byte, done Done) {
 	}
 }
 
-// adaptWriteSize adjusts the write size to the duration of the last write.
+// adaptWriteSize keeps each write short enough for LastWrite to show progress on a slow link, and otherwise large.
 func (p *Pipe) adaptWriteSize(n int, took time.Duration) {
 	switch {
 	case took > time.Second:
@@ -157,7 +170,8 @@ func (p *Pipe) requestLogin() {
 	}
 	p.loginDone = loginDone
 	if len(p.inFlight) == 0 {
-		_ = p.conn.SetReadDeadline(time.Unix(1, 0)) // wakes the reader
+		// No response will wake the reader, so a deadline in the past interrupts its read.
+		_ = p.conn.SetReadDeadline(time.Unix(1, 0))
 	}
 	p.mu.Unlock()
 	<-loginDone
@@ -173,6 +187,8 @@ func (p *Pipe) readResponses() error {
 				return err
 			}
 		}
+
+		// Peek consumes nothing, so requestLogin can interrupt the wait for a response's length.
 		head, err := in.Peek(4)
 		if errors.Is(err, os.ErrDeadlineExceeded) && in.Buffered() == 0 && p.loginDue() {
 			continue
@@ -180,8 +196,9 @@ func (p *Pipe) readResponses() error {
 		if err != nil {
 			return err
 		}
+
 		n := int(int32(binary.BigEndian.Uint32(head)))
-		if n < 4 || n > maxResponse {
+		if n < 4 || n > maxResponse { // a response has at least its correlation id
 			return fmt.Errorf("%w: it has %d bytes", ErrMalformed, n)
 		}
 		_, _ = in.Discard(4)
@@ -192,10 +209,11 @@ func (p *Pipe) readResponses() error {
 		if _, err := io.ReadFull(in, frame); err != nil {
 			return err
 		}
+
 		if err := p.deliver(frame); err != nil {
 			return err
 		}
-		if n > maxReusedBuffer {
+		if n > maxReusedBuffer { // one huge response must not keep its memory
 			frame = nil
 		}
 	}
@@ -211,10 +229,14 @@ func (p *Pipe) deliver(frame []byte) error {
 	}
 	done, version := p.inFlight[0].done, p.inFlight[0].version
 	p.mu.Unlock()
+
+	// The request stays in flight until its response is parsed, so that Run fails the request if the response is
+	// malformed.
 	resp, err := parse(frame[4:], version)
 	if err != nil {
 		return err
 	}
+
 	p.mu.Lock()
 	n := copy(p.inFlight, p.inFlight[1:])
 	p.inFlight[n] = request{}
@@ -233,7 +255,7 @@ func (p *Pipe) loginDue() bool {
 
 // logInFromReader logs in, which reads from the connection, and then lets Renew return.
 func (p *Pipe) logInFromReader() error {
-	if err := p.conn.SetReadDeadline(time.Time{}); err != nil {
+	if err := p.conn.SetReadDeadline(time.Time{}); err != nil { // clears the deadline that woke the reader
 		return err
 	}
 	if err := p.login.LogIn(); err != nil {
@@ -243,6 +265,7 @@ func (p *Pipe) logInFromReader() error {
 	if err := p.conn.SetDeadline(time.Time{}); err != nil { // clears the login's deadlines
 		return err
 	}
+
 	p.mu.Lock()
 	close(p.loginDone)
 	p.loginDone = nil

@@ -12,11 +12,14 @@ import (
 // ErrMalformed reports a response that is not a valid produce response.
 var ErrMalformed = errors.New("malformed produce response")
 
-// parse decodes the part of a response after its correlation id.
+// parse decodes the part of a response after its correlation id. The format is specified at
+// https://kafka.apache.org/protocol#The_Messages_Produce.
 func parse(b []byte, version int16) (*sarama.ProduceResponse, error) {
 	d := decoder{rest: b, flexible: version >= versionFlexible}
 	resp := &sarama.ProduceResponse{Version: version, Blocks: map[string]map[int32]*sarama.ProduceResponseBlock{}}
 	d.tags(nil) // of the header
+
+	// The topics, each with the results of its partitions.
 	for range d.count() {
 		if d.malformed {
 			break
@@ -37,12 +40,14 @@ func parse(b []byte, version int16) (*sarama.ProduceResponse, error) {
 		}
 		resp.Blocks[*name] = parts
 	}
+
 	resp.ThrottleTime = time.Duration(int32(d.u32())) * time.Millisecond
 	d.tags(func(tag uint64, d *decoder) {
-		if tag == 0 {
+		if tag == 0 { // the addresses of the new leaders (KIP-951)
 			resp.NodeEndpoints = d.endpoints()
 		}
 	})
+
 	if d.malformed || len(d.rest) > 0 {
 		return nil, fmt.Errorf("%w of version %d: %d bytes, %d left over", ErrMalformed, version, len(b), len(d.rest))
 	}
@@ -68,12 +73,13 @@ func (d *decoder) topic(version int16) *string {
 // and the batch is split at that one.
 func (d *decoder) block(version int16) *sarama.ProduceResponseBlock {
 	b := &sarama.ProduceResponseBlock{Err: sarama.KError(int16(d.u16())), Offset: int64(d.u64())}
-	if millis := int64(d.u64()); millis >= 0 {
+	if millis := int64(d.u64()); millis >= 0 { // -1 unless the topic uses LogAppendTime
 		b.Timestamp = time.UnixMilli(millis)
 	}
 	if version >= versionLogStart {
 		b.StartOffset = int64(d.u64())
 	}
+
 	if version >= versionRecordErrors {
 		for range d.count() {
 			if d.malformed {
@@ -87,8 +93,9 @@ func (d *decoder) block(version int16) *sarama.ProduceResponseBlock {
 		}
 		b.ErrorMessage = d.string()
 	}
+
 	d.tags(func(tag uint64, d *decoder) {
-		if tag == 0 {
+		if tag == 0 { // the partition's new leader (KIP-951)
 			b.CurrentLeader = &sarama.ProduceResponseCurrentLeader{LeaderID: int32(d.u32()), LeaderEpoch: int32(d.u32())}
 			d.tags(nil)
 		}
@@ -114,7 +121,7 @@ func (d *decoder) endpoints() (nodes []*sarama.ProduceResponseNodeEndpoint) {
 
 var zeros [8]byte
 
-// take returns the next n bytes, or zeros if fewer are left.
+// take returns the next n bytes. If fewer are left, it returns up to 8 zeros, so that reading a number needs no check.
 func (d *decoder) take(n int) []byte {
 	if n < 0 || n > len(d.rest) || d.malformed {
 		d.malformed = true
@@ -140,7 +147,8 @@ func (d *decoder) uvarint() uint64 {
 	return v
 }
 
-// count reads the length of an array whose elements have at least one byte each.
+// count reads the length of an array, which is 0 for null. Each element has at least one byte, so a length above the
+// remaining bytes is malformed.
 func (d *decoder) count() int {
 	n := 0
 	if d.flexible {
@@ -186,8 +194,8 @@ func (d *decoder) stringBytes() []byte {
 	return b[:n:n]
 }
 
-// tags reads the tagged fields of a flexible version. known, if not nil, is called for each. What it leaves unread is
-// skipped.
+// tags reads the tagged fields of a flexible version, and calls known for each field. Whatever known leaves unread is
+// skipped, so tags(nil) skips all fields.
 func (d *decoder) tags(known func(tag uint64, field *decoder)) {
 	if !d.flexible {
 		return
