@@ -61,7 +61,7 @@ type batch struct {
 	sequence   int32
 	// maybeAppended is set after an attempt with an unknown outcome: the records may be in the log.
 	maybeAppended bool
-	closes        int   // how often a connection closed while the batch was in its oldest request
+	closes        int   // how often a connection failed on the batch; see countCloseLocked
 	offset        int64 // of the first record, once acknowledged; negative if the broker reported none
 
 	// topicID is the id by which the last request named the topic; empty if it used the name.
@@ -73,7 +73,7 @@ type batch struct {
 	traced       []tracedEntry
 }
 
-// fits reports whether a record can be added within the limits on size and count.
+// fits reports whether a record can be added within the limits on size, count and the spread of timestamps.
 func (b *batch) fits(bodySize int, millis int64, limit int) bool {
 	if b.sealed || b.poison != nil || b.count >= maxBatchRecords {
 		return false
@@ -86,6 +86,8 @@ func (b *batch) fits(bodySize int, millis int64, limit int) bool {
 
 // add counts one more record and returns n bytes for its entry, which the caller must fill.
 func (b *batch) add(c *chunks, n, bodySize int, millis int64) []byte {
+	// Kafka stores each record's timestamp and offset as varints relative to the first record's, so a record's size
+	// depends on its batch.
 	if b.count == 0 {
 		b.baseMillis, b.latestMillis = millis, millis
 		b.size = produce.BatchHeader
@@ -174,8 +176,8 @@ func (b *batch) release(c *chunks) {
 	b.chunks = b.chunks[:0]
 }
 
-// split copies the records into new, unnumbered batches and releases b. at lists the record indexes at which to cut,
-// ascending, each above 0 and below count.
+// split copies the records into new, unnumbered batches and releases b. at lists the indexes of the records that begin
+// a new batch, ascending, each above 0 and below count.
 func (b *batch) split(c *chunks, at []int) []*batch {
 	parts := make([]*batch, 0, len(at)+1)
 	part := &batch{sealed: true, openedAt: b.openedAt, txnNum: b.txnNum}

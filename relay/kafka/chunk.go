@@ -1,10 +1,16 @@
 package kafka
 
+// Records wait in chunks of memory that are reused, so that a steady stream does not keep the garbage collector busy.
+// The chunks of a batch double in size from minChunk to maxGrownChunk. Only a record that needs more gets a larger
+// chunk.
+//
+// For example, a record of 100 KiB gets a chunk of 128 KiB, which is reused afterwards. A record of 3 MiB gets a chunk
+// of exactly its size, which is left to the garbage collector.
+
 const (
 	minChunk      = 4 << 10
-	maxGrownChunk = 64 << 10 // unless one record needs more
-	// chunkClasses counts the sizes 4 KiB, 8 KiB and so on up to maxReusedChunk. A larger chunk holds one record and is
-	// not reused.
+	maxGrownChunk = 64 << 10
+	// A class is one of the sizes that are reused: 4 KiB, 8 KiB and so on, up to maxReusedChunk.
 	chunkClasses   = 9
 	maxReusedChunk = minChunk << (chunkClasses - 1) // 1 MiB
 )
@@ -23,6 +29,7 @@ type chunks struct {
 func (c *chunks) get(n, size int) []byte {
 	room := n
 	if n <= maxReusedChunk {
+		// The preferred size is capped, but the record's own size is not. The result is rounded up to a class.
 		var class int
 		class, room = classOf(max(n, min(size, maxGrownChunk)))
 		if len(c.free[class]) > 0 {
@@ -30,6 +37,8 @@ func (c *chunks) get(n, size int) []byte {
 			return c.pop(class)
 		}
 	}
+
+	// Free chunks count against the limit too, so they give way to the new chunk.
 	c.used += int64(room)
 	for c.kept > 0 && c.used+c.kept > c.limit {
 		c.dropOne()
@@ -49,7 +58,7 @@ func (c *chunks) put(b []byte) {
 	if cap(b) > maxReusedChunk || c.used+c.kept+int64(cap(b)) > c.limit {
 		return
 	}
-	if class, size := classOf(cap(b)); size == cap(b) {
+	if class, size := classOf(cap(b)); size == cap(b) { // a chunk from exact may fit no class
 		c.free[class] = append(c.free[class], b[:0])
 		c.kept += int64(cap(b))
 	}

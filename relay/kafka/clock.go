@@ -100,9 +100,9 @@ func (p *Publisher) startWatchLocked(now time.Time) {
 	}
 }
 
-// checkRequestsLocked looks for requests without a response, and reports whether any request or dial is in progress. A
-// frozen broker keeps its connections open. Once its partitions have another leader, the connection is cut, so that
-// their batches can go there.
+// checkRequestsLocked looks for requests without a response, and reports whether any request or dial is in progress. An
+// unresponsive broker may keep its connections open. Once its partitions have another leader, the connection is closed,
+// so that their batches can go there.
 func (p *Publisher) checkRequestsLocked(now time.Time) bool {
 	busy := false
 	for _, n := range p.nodes {
@@ -118,7 +118,7 @@ func (p *Publisher) checkRequestsLocked(now time.Time) bool {
 			}
 			for i, r := range s.requests {
 				busy = true
-				// Responses arrive in order, so only the oldest request can be overdue.
+				// Responses arrive in order, so only the oldest request can time out.
 				if i == 0 && r.timedOutLocked(now) {
 					s.closeTimedOutLocked(r.link)
 				}
@@ -145,7 +145,7 @@ func (p *Publisher) checkRequestsLocked(now time.Time) bool {
 	return busy
 }
 
-// abandonUnlessAllowed cuts the connections with unanswered requests while Options.Allowed returns false. Another
+// abandonUnlessAllowed closes the connections with unanswered requests while Options.Allowed returns false. Another
 // instance may be about to take over, and the kernel must not deliver those requests after that instance's records.
 func (p *Publisher) abandonUnlessAllowed(now time.Time) {
 	var unanswered []*conn.Link
@@ -176,12 +176,14 @@ func (r *request) timedOutLocked(now time.Time) bool {
 	if now.Sub(r.sender.pausedUntil) <= timeout { // a throttling broker does not read the connection until then
 		return false
 	}
+
+	// The time counts from the last sign of progress: the start of this request, an earlier response, or a write.
 	return !r.sentAt.IsZero() && now.Sub(r.sentAt) > timeout && now.Sub(r.sender.respondedAt) > timeout &&
 		now.Sub(r.pipe.LastWrite()) > timeout
 }
 
-// closeTimedOutLocked cuts a connection whose oldest request is overdue. The timeout doubles until a response arrives,
-// because the bytes may be crossing a slow link beyond a proxy.
+// closeTimedOutLocked closes a connection whose oldest request has timed out. The timeout doubles until a response
+// arrives, because the bytes may be crossing a slow link beyond a proxy.
 func (s *sender) closeTimedOutLocked(l *conn.Link) {
 	s.timeouts = min(s.timeouts+1, maxDoublings)
 	for _, r := range s.requests {

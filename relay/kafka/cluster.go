@@ -12,7 +12,13 @@ import (
 	"outbox-relay/internal/kafka/conn"
 )
 
-// updateNodeLocked records a broker's address. If it has changed, the connections to the old one are cut.
+// This file applies metadata: which brokers exist, which partitions a topic has, and which broker leads each partition.
+//
+// Metadata cannot simply be copied. It may come from a broker that lags. It may also describe a topic that was deleted
+// and created again under the same name. That topic has lost its acknowledged records. If it has another number of
+// partitions, the waiting records are also queued in the wrong partitions for their keys.
+
+// updateNodeLocked records a broker's address. If it has changed, the connections to the old one are closed.
 func (p *Publisher) updateNodeLocked(id int32, addr string) {
 	n := p.nodes[id]
 	if n == nil {
@@ -40,8 +46,8 @@ func (n *node) closeConnections() {
 	}
 }
 
-// forgetNodeLocked drops a broker that metadata does not list any more. Its connections are cut, because another server
-// may be given its address.
+// forgetNodeLocked drops a broker that metadata does not list any more. Its connections are closed, because another
+// server may be given its address.
 func (p *Publisher) forgetNodeLocked(n *node) {
 	delete(p.nodes, n.id)
 	n.closeConnections()
@@ -64,7 +70,7 @@ func (p *Publisher) forgetNodeLocked(n *node) {
 }
 
 // assignSenderLocked moves a partition to its leader's sender. A head in flight to another broker stays there until the
-// response arrives or the connection is cut.
+// response arrives or the connection is closed.
 func (p *Publisher) assignSenderLocked(part *partition) {
 	var s *sender
 	if n := p.nodes[part.leader]; n != nil && part.leader != unknownLeader {
@@ -146,8 +152,8 @@ func idOf(m *sarama.TopicMetadata) string {
 // applyTopicMetadataLocked applies the metadata of one topic: its errors, its id, its partitions and their leaders. It
 // also schedules the topic's next refresh.
 func (p *Publisher) applyTopicMetadataLocked(t *topic, m *sarama.TopicMetadata, now time.Time) {
-	// An obsolete topic may be deleted, and that is no stall. If another record comes, the broker rejects it, which causes
-	// a refresh in which the topic is not idle.
+	// An operator may delete an obsolete topic, which is no stall while no record waits for it. If another record does
+	// come, the broker rejects that record. The rejection causes another refresh, which then stalls the topic.
 	if isHidden(m) && t.idle() {
 		p.scheduleRefreshLocked(t, refreshIdle)
 		return
@@ -190,6 +196,8 @@ func (p *Publisher) applyTopicMetadataLocked(t *topic, m *sarama.TopicMetadata, 
 		return
 	}
 
+	// A new id shows that the topic was re-created. The loss of its acknowledged records is reported at once, whereas its
+	// waiting records may have to wait for a later refresh before they can be redistributed.
 	first := len(t.parts) == 0
 	recreated := t.id != "" && id != "" && t.id != id
 	if recreated {
@@ -209,6 +217,8 @@ func (p *Publisher) applyTopicMetadataLocked(t *topic, m *sarama.TopicMetadata, 
 		p.scheduleRefreshLocked(t, 0)
 		return
 	}
+
+	// The new id is adopted only now, so that after the return above, the next refresh finds the topic re-created again.
 	if recreated {
 		t.formerID = t.id
 	}
@@ -246,7 +256,8 @@ func (p *Publisher) applyTopicMetadataLocked(t *topic, m *sarama.TopicMetadata, 
 	if t.stall != "" {
 		p.endTopicStallLocked(t)
 	}
-	// Only a request that was made after the suspicion arose can clear it.
+	// Sending stopped at outdatedAt, because the topic may have been re-created. Metadata that was requested before that
+	// time may still describe the old topic, so only a later request lets sending resume.
 	if !t.outdatedAt.IsZero() && t.askedAt.After(t.outdatedAt) {
 		t.outdatedAt = time.Time{}
 		for _, part := range t.parts {
@@ -276,9 +287,8 @@ func (p *Publisher) loseCheckpointTopicLocked(t *topic) {
 	p.failTxnLocked(fmt.Errorf("checkpoint topic %s was deleted", t.name))
 }
 
-// resizeLocked applies a topic's partition count, n. The first count is adopted at once, and a higher one when all
-// partitions are empty. A lower one means that the topic was re-created. The waiting records of a re-created topic are
-// distributed again, unless a partition has halted. resizeLocked returns false if that cannot be done yet.
+// resizeLocked applies a topic's partition count, n. It returns false if the waiting records have to be redistributed,
+// and that cannot be done yet.
 func (p *Publisher) resizeLocked(t *topic, id string, n int32, recreated bool) bool {
 	halted := slices.ContainsFunc(t.parts, func(part *partition) bool { return part.halted != nil })
 	have := int32(len(t.parts))
@@ -288,15 +298,17 @@ func (p *Publisher) resizeLocked(t *topic, id string, n int32, recreated bool) b
 	switch {
 	case have == 0:
 		p.addPartitionsLocked(t, n)
-	case recreatedWithOtherCount && !halted:
+	case recreatedWithOtherCount && !halted: // a halt is final, so the records of a halted partition must not move
 		return p.redistributeLocked(t, id, n)
 	case n > have:
+		// routeLocked adopts the new partitions once the old ones are empty.
 		if t.grownTo != n {
 			p.opts.Logger.Info("topic has more partitions", "topic", t.name, "from", have, "to", n)
 		}
 		t.grownTo = n
 		p.routeLocked(t)
 	default:
+		// With an unchanged count, each key keeps its partition, so the records stay even if the topic was re-created.
 		t.grownTo = 0
 	}
 	return true
@@ -328,6 +340,9 @@ func (p *Publisher) redistributeLocked(t *topic, id string, n int32) bool {
 	if slices.ContainsFunc(t.parts, func(part *partition) bool { return part.inFlight != nil }) {
 		return false
 	}
+
+	// Without topic ids, the re-creation has not been noted yet. If it has, this call reports no second loss, because the
+	// first call has cleared the acknowledged offsets.
 	p.noteRecreatedLocked(t, id)
 	if p.txn != nil {
 		return false

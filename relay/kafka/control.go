@@ -118,7 +118,7 @@ func (c *control) run(ctx context.Context) {
 			if !c.surveyFailed {
 				c.surveyAt = time.Time{}
 			}
-		case <-c.p.tails.caughtUp:
+		case <-c.p.tails.caughtUp: // the last survey could not be confirmed without that check
 			c.surveyAt = time.Time{}
 		case <-timer.C:
 		}
@@ -301,7 +301,7 @@ func (c *control) refresh(ctx context.Context, names []string) error {
 	for _, m := range resp.Topics {
 		if t := p.topics[m.Name]; t != nil && len(m.Partitions) > 0 && !t.limitsAt.IsZero() {
 			p.routeLocked(t)
-			if t.checking { // the metadata was too old to reject a record
+			if t.checking { // the metadata is already too old to reject a record
 				p.scheduleRefreshLocked(t, 0)
 			}
 		}

@@ -255,7 +255,7 @@ func (l *Letters) Annotate(partition int32, offset int64, note string) error {
 }
 
 // Closing sets or clears the mark that a redrive is finishing, and stores everything read so far as redriven. While the
-// mark is set, the relay holds back the records of parked keys, for up to a second after each advance of the offset, so
+// mark is set, the relay delays the records of parked keys, for up to a second after each advance of the offset, so
 // that the redrive can reach the end. It returns once Kafka has stored the mark.
 func (l *Letters) Closing(closing bool) error {
 	if l.closing == closing {
@@ -263,7 +263,8 @@ func (l *Letters) Closing(closing bool) error {
 	}
 	l.closing = closing
 	var errs []error
-	for partition, at := range l.read { // this also passes dead letters that retention has deleted
+	// Storing the read offset also moves the redrive offset past dead letters that retention has deleted.
+	for partition, at := range l.read {
 		if at == 0 {
 			continue
 		}

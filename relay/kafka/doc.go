@@ -1,10 +1,11 @@
 // Package kafka publishes records to Kafka, at least once and in order. A partition's records reach its log in the
 // order in which they were published, whatever fails. A batch is sent only after all in-sync replicas have acknowledged
-// the one before it.
+// the partition's previous batch.
 //
-// The package builds its own batches and sends them in idempotent produce requests, with one sender per broker. A batch
-// with an unknown outcome is resent unchanged until it is acknowledged, so the retries of one [Publisher] add no
-// duplicates. Options.Window bounds the memory of unacknowledged records.
+// The package builds its own batches and sends them in idempotent produce requests, with up to two connections per
+// broker. A batch with an unknown outcome is resent unchanged, so that the broker recognizes the resend and appends no
+// duplicate. Duplicates remain possible if the broker then rejects the batch, or if the topic is re-created.
+// Options.Window bounds the memory of unacknowledged records.
 //
 // The caller decides what happens to a record that Kafka can never accept. By default its partition halts there, and
 // the record is reported as a [PoisonError]. The package knows nothing of source transactions, checkpoints or tables.

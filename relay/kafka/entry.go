@@ -51,7 +51,7 @@ func (e entry) bodySize() int       { return int(binary.LittleEndian.Uint32(e[28
 func (e entry) setSeq(seq uint64)      { binary.LittleEndian.PutUint64(e[8:], seq) }
 func (e entry) setMillis(millis int64) { binary.LittleEndian.PutUint64(e[16:], uint64(millis)) }
 
-// firstEntry cuts the first entry off a chunk.
+// firstEntry returns the first entry of a chunk, and the bytes after it.
 func firstEntry(chunk []byte) (e entry, rest []byte) {
 	n := binary.LittleEndian.Uint32(chunk)
 	return entry(chunk[:n:n]), chunk[n:]

@@ -10,8 +10,8 @@ import (
 	"outbox-relay/internal/kafka/conn"
 )
 
-// A partition has a gap if its leader rejects the sequence number that follows the last acknowledged batch. On Apache
-// Kafka, the leader has then lost that batch. Other brokers may only have forgotten an idle producer.
+// A partition has a sequence gap if its leader rejects the sequence number that follows the last acknowledged batch. On
+// Apache Kafka, the leader has then lost that batch. Other brokers may only have forgotten an idle producer.
 //
 // Without transactions, the batch is resent, and acceptOffsetLocked decides by its offset. A transaction resends
 // nothing, so this file asks the leader for the last acknowledged record instead.
@@ -22,7 +22,7 @@ const (
 	sequenceGapTimeout = 2 * time.Second
 )
 
-// sequenceGapsLocked returns the partitions with a gap that has been neither explained nor reported.
+// sequenceGapsLocked returns the partitions with a sequence gap that has been neither explained nor reported.
 func (p *Publisher) sequenceGapsLocked() (parts []*partition) {
 	for _, t := range p.topics {
 		for _, part := range t.parts {
@@ -34,15 +34,16 @@ func (p *Publisher) sequenceGapsLocked() (parts []*partition) {
 	return parts
 }
 
-// reportSequenceGapsLocked reports the remaining gaps as a possible loss.
+// reportSequenceGapsLocked reports the remaining sequence gaps as a possible loss.
 func (p *Publisher) reportSequenceGapsLocked() {
 	for _, part := range p.sequenceGapsLocked() {
 		p.noteTruncatedLocked(part, lacksBatch)
 	}
 }
 
-// checkSequenceGaps asks the leaders about the gaps of a failed transaction, and reports those that they do not
-// explain. This cannot be left to the next publisher, which may belong to another instance. It blocks for the network.
+// checkSequenceGaps asks the leaders about the sequence gaps of a failed transaction, and reports those that they do
+// not explain. This cannot be left to the next publisher, which may belong to another instance. It blocks for the
+// network.
 func (p *Publisher) checkSequenceGaps(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, sequenceGapTimeout)
 	defer cancel()

@@ -14,6 +14,9 @@ import (
 	"outbox-relay/internal/kafka/admin"
 )
 
+// This file reads the settings by which a topic rejects records, so that the publisher can recognize a poison record
+// before it sends the record. The user may lack the ACL to read them. The broker alone then decides.
+
 const (
 	unlimited = time.Duration(math.MaxInt64)
 	// describeVersion is the version of DescribeConfigs since Kafka 2.0.

@@ -29,7 +29,7 @@ const wentBack = "its end went back from offset %d to %d"
 // such as an offset, only afterwards. Until Lost has returned, checkpoints keep the old ids and offsets, so that each
 // checkpoint has either the evidence or the loss.
 func (p *Publisher) queueLossLocked(l loss.Loss) {
-	p.opts.Cluster.Topics.Freeze()
+	p.opts.Cluster.Topics.Freeze() // unlockAndReportLosses calls Thaw
 	p.losses = append(p.losses, l)
 }
 
@@ -193,8 +193,8 @@ func (p *Publisher) noteRecreatedLocked(t *topic, id string) {
 func (p *Publisher) acceptOffsetLocked(part *partition, b *batch, offset int64) bool {
 	movedBack := offset >= 0 && offset < part.nextOffset
 
-	// A gap was harmless only if the resent batch directly follows the acknowledged one. A higher offset proves nothing,
-	// because other producers may have written over the lost records.
+	// A sequence gap was harmless only if the resent batch directly follows the acknowledged one. A higher offset proves
+	// nothing, because other producers may have written over the lost records.
 	if part.sequenceGap && part.nextOffset > 0 && offset != part.nextOffset && !movedBack {
 		p.noteTruncatedLocked(part, lacksBatch)
 	}
@@ -203,6 +203,8 @@ func (p *Publisher) acceptOffsetLocked(part *partition, b *batch, offset int64) 
 		return true
 	}
 
+	// The partition's first batch has no earlier offset to be compared with. But offset 0 shows that the partition was
+	// empty, as it would be if the topic had been re-created since its metadata was read.
 	t := part.topic
 	suspectZero := offset == 0 && !part.written && p.respondedAt.Sub(t.metaAt) > recentMetadata
 	newlyWritten := !part.written || part.nextOffset == 0 || movedBack
@@ -225,6 +227,7 @@ func (p *Publisher) acceptOffsetLocked(part *partition, b *batch, offset int64) 
 		return false
 	}
 
+	// The topic's id and the offset are stored for the survey, the tailChecker and the next checkpoint.
 	if newlyWritten && !t.isCheckpoint {
 		p.opts.Cluster.Topics.Wrote(p.opts.Cluster.ID(), t.name, t.id)
 	}

@@ -4,9 +4,10 @@ import "slices"
 
 // Observer follows the records that have a [router.Record.Trace]. Its calls never overlap and must not block.
 type Observer interface {
-	// Appended reports a record that a broker has acknowledged.
+	// Appended receives a record that a broker has acknowledged.
 	Appended(Appended)
-	// Delivered reports that consumers can read the records appended so far. A lost transaction never gets this far.
+	// Delivered is called when consumers can read the records appended so far. It is not called for an aborted
+	// transaction.
 	Delivered()
 }
 

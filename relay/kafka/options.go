@@ -77,10 +77,10 @@ type Options struct {
 	// log. It owns the record, which is the replacement if that was rejected too. It is called without locks and must not
 	// block.
 	Judge func(*PoisonError, *router.Record) Judgement
-	// Poisoned reports a poison record that has halted its partition. Everything before it in the partition is in the log,
-	// and nothing after it will be sent. It is called without locks and must not block.
+	// Poisoned receives a poison record that has halted its partition. Everything before it in the partition is in the
+	// log, and nothing after it will be sent. It is called without locks and must not block.
 	Poisoned func(*PoisonError)
-	// Lost, if not nil, reports that Kafka may have lost acknowledged records, before any later record is
+	// Lost, if not nil, is called when Kafka may have lost acknowledged records, before any later record is
 	// acknowledged. It is called without locks and must not block.
 	Lost func(loss.Loss)
 	// Observer, if not nil, learns where and when the records with a Trace arrive.

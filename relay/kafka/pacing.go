@@ -20,7 +20,7 @@ const (
 // that a quota permits at first from being mistaken for the rate. Publisher.mu guards the pacer.
 type pacer struct {
 	floor     int64
-	decayTime time.Duration // time constant of recent
+	decayTime time.Duration // how long recent takes to fall to 1/e of its value
 
 	pending int64     // bytes accepted and not acknowledged
 	recent  float64   // acknowledged bytes, decaying exponentially

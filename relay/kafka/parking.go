@@ -133,7 +133,7 @@ func (p *Publisher) canParkLocked(t *topic, e entry) bool {
 }
 
 // divertParkedLocked looks for records of parked keys in a partition's head before its first send. It returns true if
-// the head must not be sent now, because such records were moved in front of it as poison or the partition is on hold.
+// the head must not be sent now, because such records were moved in front of it as poison or the partition was paused.
 // Nothing of the partition is in flight, so no record overtakes an earlier one of its key.
 func (p *Publisher) divertParkedLocked(part *partition) bool {
 	k, b := p.parking, part.queue[0]
@@ -156,7 +156,7 @@ func (p *Publisher) divertParkedLocked(part *partition) bool {
 		if !p.canParkLocked(part.topic, e) {
 			continue
 		}
-		if !k.loaded {
+		if !k.loaded { // any key may turn out to be parked
 			k.pauseLocked(part)
 			return true
 		}
@@ -216,7 +216,7 @@ func (k *parking) pauseLocked(part *partition) {
 	}
 }
 
-// resumeLocked advances the partitions on hold. Their heads are checked again before they are sent.
+// resumeLocked advances the paused partitions. Their heads are checked again before they are sent.
 func (k *parking) resumeLocked() {
 	waiting := k.paused
 	k.paused = nil
@@ -459,7 +459,8 @@ func (k *parking) poll(ctx context.Context) error {
 	k.p.mu.Lock()
 	defer k.p.unlockAndRunCallbacks()
 	now := time.Now()
-	// Each advance of the offset renews the time limit. So a redrive that has died holds records back only once.
+	// Each advance of the offset renews the time limit. A redrive that has died advances no further, so it pauses records
+	// only until the limit expires.
 	for at, place := range done {
 		switch c, known := k.closing[at]; {
 		case !place.Closing:

@@ -42,7 +42,7 @@ const (
 //	leaderless  sender is nil
 //	gated       the head waits for its transaction to begin, or for the partition to join it
 //	resolving   the head is poison and goes to Options.Judge once there is room for a replacement
-//	on hold     the head may have records of parked keys
+//	paused      the head may have records of parked keys, and waits for parking to read the redrive offsets
 //	halted      the head is poison and stays; this state is final
 type partition struct {
 	topic *topic
@@ -67,7 +67,7 @@ type partition struct {
 
 	failingSince time.Time // when the first of those attempts failed
 	ackedAt      time.Time
-	sequenceGap  bool  // the leader did not know the last acknowledged batch; see gap.go
+	sequenceGap  bool  // the leader rejected the sequence that follows the last acknowledged batch; see gap.go
 	written      bool  // a broker has reported an offset to this publisher
 	nextOffset   int64 // the offset after the last acknowledged record; 0 if unknown
 	lossReported bool  // a truncation was reported after that acknowledgement, and covers the partition
@@ -78,13 +78,14 @@ type partition struct {
 
 	gathering bool // the partition is in Publisher.gathering
 
+	// The partition's identity as an idempotent producer. Its epoch can differ from the Publisher's; see nextEpoch.
 	producerID int64
 	epoch      int16
 	sequence   int32 // for the next batch to be numbered
 
 	resolving       bool // the head is poison and is being resolved
 	awaitsRoom      bool // the head is poison and waits for room for a replacement
-	pausedByParking bool // the head may have records of parked keys; see parking.pauseLocked
+	pausedByParking bool // see parking.pauseLocked
 	halted          *PoisonError
 	stall           string // a Stall constant, or empty
 	stalledSince    time.Time
@@ -92,10 +93,11 @@ type partition struct {
 	stallErr error
 }
 
-// sendable reports whether the head should be sent now, ignoring notBefore. A head that is sealed or has another batch
-// behind it cannot grow, so it does not wait for a flush.
+// sendable reports whether the head should be sent now, ignoring notBefore.
 func (part *partition) sendable() bool {
 	maySend := len(part.queue) > 0 && part.inFlight == nil && part.halted == nil && part.topic.outdatedAt.IsZero()
+
+	// A small head waits for a flush so that it can grow. It cannot grow if it is sealed or has another batch behind it.
 	return maySend && (part.due || part.unsentBytes >= sendThreshold || len(part.queue) > 1 || part.queue[0].sealed)
 }
 
@@ -135,6 +137,7 @@ func (part *partition) number(b *batch, current int64, epoch int16) bool {
 		if current == noProducer {
 			return false
 		}
+		// Brokers count sequence numbers for each producer id and partition, starting at 0.
 		part.producerID, part.epoch, part.sequence = current, epoch, 0
 	}
 
@@ -157,7 +160,7 @@ func (part *partition) unnumber(b *batch) {
 // id instead, and returns false.
 func (part *partition) nextEpoch(newID bool) bool {
 	for _, b := range part.queue {
-		b.numbered = false
+		b.numbered = false // the next send numbers the batch under the new epoch
 	}
 
 	if newID || part.epoch >= lastEpoch || part.producerID == noProducer {
@@ -176,6 +179,7 @@ func (part *partition) pop() {
 	part.queue = part.queue[:n]
 }
 
+// replaceHead puts several batches in the place of the head.
 func (part *partition) replaceHead(parts []*batch) {
 	part.queue = append(parts, part.queue[1:]...)
 }

@@ -10,6 +10,12 @@ import (
 	"outbox-relay/router"
 )
 
+// A poison record is one that Kafka can never accept. Options.Judge decides whether it is dropped, is replaced (usually
+// by a dead letter), or halts its partition. That decision is called resolving the record.
+//
+// A record is resolved only when it is the head of its partition. If it were resolved earlier, its dead letter could
+// overtake the earlier records of its key.
+
 // Judgement says what to do with a poison record. The zero value halts its partition.
 type Judgement struct {
 	// Drop discards the record. Acked receives its sequence number as if it had been acknowledged.
@@ -268,7 +274,7 @@ func (p *Publisher) replaceHeadLocked(part *partition, rec *router.Record, seq u
 			return bad
 		}
 		p.replacements++
-		p.countDoneLocked(1, tag.txnNum) // accept counted the replacement, so uncount the original
+		p.countDoneLocked(1, tag.txnNum) // acceptLocked has counted the replacement, so the original is done
 		p.flushAllLocked()
 		p.countLetterLocked(rec, p.originIndexLocked(rec), letterAccepted)
 		return nil

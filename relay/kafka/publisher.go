@@ -154,7 +154,7 @@ func New(o Options) (*Publisher, error) {
 	return p, nil
 }
 
-// Run sends records until ctx ends, when it returns nil, or until a [*FatalError]. It then cuts all connections,
+// Run sends records until ctx ends, when it returns nil, or until a [*FatalError]. It then closes all connections,
 // whatever is in flight, and waits up to 0.9 s for its goroutines. Any that remain, as when a broker throttles them,
 // end by themselves. Run may be called only once.
 func (p *Publisher) Run(ctx context.Context) error {
@@ -193,7 +193,8 @@ func (p *Publisher) Run(ctx context.Context) error {
 	close(p.ended)
 	p.awaitTasks(900 * time.Millisecond)
 
-	// The publisher's knowledge ends with it. Report what may be lost, and leave the offsets to the next publisher.
+	// The next publisher knows nothing of this one's partitions. So report any possible loss now, and store the
+	// acknowledged offsets in Options.Cluster, where the next publisher finds them.
 	p.mu.Lock()
 	p.collectLossesLocked()
 	if p.txn != nil {
@@ -236,8 +237,9 @@ func (p *Publisher) awaitTasks(d time.Duration) {
 }
 
 // Publish accepts a record for sending. Acked receives seq once all in-sync replicas have it. Publish copies the
-// record, so the caller may reuse it. It blocks only while the in-flight buffer is full. Only one goroutine may call
-// it.
+// record, so the caller may reuse it. Publish blocks while the in-flight buffer is full. With transactions, it also
+// blocks while more bytes are unacknowledged than the brokers can be expected to take well within the transaction's
+// timeout. Only one goroutine may call Publish.
 //
 // A [*PoisonError] means that the record can never be accepted. It is not queued, and later records are unaffected.
 // That error is returned only if no earlier record of the partition waits. Otherwise, or if the topic's metadata is
@@ -254,6 +256,8 @@ func (p *Publisher) Publish(ctx context.Context, rec *router.Record, seq uint64)
 		return err
 	}
 
+	// A record that fails a check may be queued all the same, so that its dead letter cannot overtake the earlier
+	// records of its key.
 	tag := entryTag{seq: seq, origin: p.originIndexLocked(rec), txnNum: p.openTxn}
 	if bad := p.acceptLocked(rec, layout, tag); bad != nil {
 		return p.queueFailedCheckLocked(rec, layout, bad)
@@ -292,6 +296,8 @@ func (p *Publisher) acceptLocked(rec *router.Record, layout entryLayout, tag ent
 		return p.poisonOfRecordLocked(reason, err, rec, layout, tag.seq)
 	}
 
+	// The partition cannot be chosen yet, as before the topic's first metadata. Publish must not wait for that, because
+	// other topics would wait too.
 	if !t.routable() {
 		p.queueUnroutedLocked(t, rec, layout, tag)
 		return nil
@@ -311,6 +317,7 @@ func (p *Publisher) acceptLocked(rec *router.Record, layout entryLayout, tag ent
 		return nil
 	}
 
+	// The record is written straight into its partition's batch, so that Publish copies it only once.
 	part := t.choosePartition(p.opts.partitioner, rec.OrderingKey(), rec.Partition, layout.size)
 	dst := p.reserveLocked(part, tag.txnNum, layout.size, layout.bodySize, rec.TimestampMillis)
 	layout.put(dst, rec, tag.seq, tag.origin)
@@ -344,7 +351,7 @@ func (p *Publisher) Drain(ctx context.Context) error {
 		if err := p.awaitProgressLocked(ctx); err != nil {
 			return err
 		}
-		p.flushAllLocked()
+		p.flushAllLocked() // more records may have been queued during the wait
 	}
 	return nil
 }
@@ -438,8 +445,7 @@ func (p *Publisher) awaitRoomLocked(ctx context.Context, n int) error {
 	}
 }
 
-// wakePublishLocked wakes a waiting Publish if its record fits, and either 1/32 of the buffer is free or no request in
-// flight will free more. With a larger share, each refill would take long enough to keep the next responses waiting.
+// wakePublishLocked wakes a Publish that waits for room, if enough of the buffer is free.
 func (p *Publisher) wakePublishLocked() {
 	if p.roomWanted == 0 {
 		return
@@ -449,6 +455,10 @@ func (p *Publisher) wakePublishLocked() {
 	if p.chunks.used > 0 && free < int64(p.roomWanted) {
 		return
 	}
+
+	// Once it is woken, the caller publishes until the buffer is full again. While a response is about to free more,
+	// waking the caller for a few records is not worth it. But the threshold must stay small: on a single processor, the
+	// responses wait while the caller fills the free space.
 	if free < p.opts.Window/32 && p.expectsResponseLocked() {
 		return
 	}

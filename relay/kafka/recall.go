@@ -57,6 +57,7 @@ func (part *partition) hasStalledRecords() bool {
 // describeStallLocked describes a topic's stall. If nothing of the topic is stalled, Records is 0.
 func (p *Publisher) describeStallLocked(t *topic) stall.Topic {
 	s := stall.Topic{Name: t.name, Count: int32(len(t.parts)), Denied: t.stall != "" && t.stall != StallFailing}
+	// A stall is isolated if a broker has responded since it began. Otherwise all of Kafka may be down.
 	topicIsolated := t.stall != "" && !p.respondedAt.Before(t.stalledSince)
 	s.Isolated = s.Denied || topicIsolated // a denial is a response
 
@@ -93,7 +94,7 @@ func (p *Publisher) describeStallLocked(t *topic) stall.Topic {
 
 	all := t.stall != "" || len(s.Partitions) == len(t.parts)
 	s.Rejected = s.Denied || all
-	if all || !t.routable() { // a topic that is not open routes nothing
+	if all || !t.routable() { // nil means all partitions: unrouted records can belong to any of them
 		s.Partitions = nil
 	}
 	return s
@@ -147,7 +148,7 @@ type recall struct {
 // fromPartition recalls the records of a stalled partition.
 func (r *recall) fromPartition(part *partition) {
 	head, sending := part.queue[0], part.inFlight != nil
-	// The head cannot be in the log, so its numbers can be freed, and fromQueue can cut it down to one record.
+	// The head cannot be in the log, so its numbers can be freed, and fromQueue can reduce it to one record.
 	if r.take && head.count > 1 && !sending && !head.maybeAppended {
 		part.unnumber(head)
 	}
@@ -155,7 +156,7 @@ func (r *recall) fromPartition(part *partition) {
 		head.stopCounting(&r.p.chunks)
 	}
 
-	// fromQueue may remove and replace batches, so the partition's totals are counted again.
+	// fromQueue may remove and replace batches. So the old queue is subtracted from the totals, and the new one is added.
 	account := func(sign int) {
 		for _, b := range part.queue {
 			part.unsentBytes += sign * b.size

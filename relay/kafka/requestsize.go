@@ -8,6 +8,10 @@ import (
 	"outbox-relay/internal/support/quote"
 )
 
+// A broker closes the connection on a request above its socket.request.max.bytes, and returns no error code. Resending
+// that request would never end. This file keeps requests within the configured limit, and stalls a partition whose
+// requests keep closing the connection all the same.
+
 const (
 	// defaultMaxRequestSize is the default of a broker's socket.request.max.bytes.
 	defaultMaxRequestSize = 100 << 20
@@ -52,6 +56,7 @@ func (s *sender) withdrawOversized(r *request) bool {
 	part, b := r.parts[0], r.batches[0] // a request of this size has one batch
 	t := part.topic
 	var err error
+	// max.message.bytes applies to the batch alone, without the bytes that the request adds around it.
 	switch framing := r.size - b.size; {
 	case t.limits.known && t.fresh(time.Now()) && n-framing > t.limits.maxMessage:
 		err = t.limits.errTooLarge()
@@ -77,9 +82,9 @@ func (s *sender) withdrawOversized(r *request) bool {
 	return true
 }
 
-// countCloseLocked notes that the connection closed while r was its oldest request. If that repeats, the request is
-// probably above the broker's limit. It could also be a network failure, so the partitions stall and nothing becomes
-// poison.
+// countCloseLocked counts, for each batch of r, that the connection closed while r was its oldest request. If that
+// repeats, the request is probably above the broker's limit. It could also be a network failure, so the partitions
+// stall and nothing becomes poison.
 func (p *Publisher) countCloseLocked(r *request) {
 	for _, part := range r.parts {
 		b := part.queue[0]

@@ -14,7 +14,13 @@ import (
 	"outbox-relay/internal/support/quote"
 )
 
-// errTimedOut is the error of a connection that was cut because a response was overdue.
+// This file decides what becomes of a batch after its request: the batch is acknowledged, resent, or split to find a
+// poison record.
+//
+// The hazard is a batch that is in the log although the publisher saw an error. Such a batch must be resent unchanged,
+// so that the broker recognizes it by its sequence numbers. batch.maybeAppended records that possibility.
+
+// errTimedOut is the error of a connection that the clock has closed, because a response took too long.
 var errTimedOut = errors.New("the broker did not respond in time")
 
 // errOmitted is the error of a partition that is missing from a response.
@@ -26,11 +32,12 @@ func (p *Publisher) handleResponse(r *request, resp *sarama.ProduceResponse, err
 	err = r.link.Redact(err)
 	p.mu.Lock()
 	if err != nil && r.timedOut {
-		err = errTimedOut // the cause, rather than the error of the connection that the clock has cut
+		err = errTimedOut // err says only that the connection was closed, and not why
 	}
 
 	s := r.sender
-	oldest := s.failedLink != r.link // a closed connection fails its requests in order, so the first is the oldest
+	// A closed connection fails its requests in order, so the first one to fail on a connection was its oldest.
+	oldest := s.failedLink != r.link
 	if i := slices.Index(s.requests, r); i >= 0 {
 		s.requests = slices.Delete(s.requests, i, i+1)
 	}
@@ -39,7 +46,7 @@ func (p *Publisher) handleResponse(r *request, resp *sarama.ProduceResponse, err
 		p.respondedAt = time.Now()
 		s.respondedAt = p.respondedAt
 		s.timeouts = 0
-		if r.link == s.link {
+		if r.link == s.link { // the estimate describes only the current connection
 			s.responseTime.record(p.respondedAt.Sub(r.sentAt))
 		}
 		if resp.ThrottleTime > 0 {
@@ -77,6 +84,7 @@ func (p *Publisher) handleResponse(r *request, resp *sarama.ProduceResponse, err
 		p.advanceLocked(part)
 	}
 
+	// A broker that accepts nothing may not be the broker that the sender meant to reach.
 	if resp != nil && len(acked) == 0 {
 		p.reconnectIfMisdirectedLocked(r)
 	}
@@ -84,7 +92,8 @@ func (p *Publisher) handleResponse(r *request, resp *sarama.ProduceResponse, err
 		s.notify() // the ready partitions may have been waiting for this response
 	}
 	if len(acked) == 0 {
-		p.wakePublishLocked() // Publish may have been waiting for this request to free memory
+		// wakePublishLocked may have let Publish sleep because it expected this response to free more memory.
+		p.wakePublishLocked()
 	}
 
 	// Losses are reported first, before an acknowledgement can move the checkpoint past the lost rows. Poison records come
@@ -99,7 +108,8 @@ func (p *Publisher) handleResponse(r *request, resp *sarama.ProduceResponse, err
 // dropConnectionLocked drops a connection after an error. It cannot be reused, because a request may be partly written.
 func (p *Publisher) dropConnectionLocked(s *sender, l *conn.Link, err error) {
 	l.Cut()
-	if conn.RenewalRefused(err) { // if the next login is refused too, that is reported
+	// A refused re-authentication is not reported, because a login on a new connection may still be accepted.
+	if conn.RenewalRefused(err) {
 		s.notify()
 		return
 	}
@@ -138,7 +148,7 @@ func (p *Publisher) retryUnknownLocked(part *partition, err error) {
 	}
 	part.queue[0].maybeAppended = true
 	p.retryLaterLocked(part, classTransient)
-	p.scheduleRefreshLocked(part.topic, 0)
+	p.scheduleRefreshLocked(part.topic, 0) // the broker may be down, and the partition may have a new leader
 }
 
 // retryLaterLocked counts a head that was in flight as unsent again, and sets the backoff before its resend.
@@ -175,6 +185,9 @@ func (p *Publisher) handleResultLocked(
 	b := part.queue[0]
 
 	if info.class == classOK {
+		// Even a success does not count if its offset suggests that the topic was re-created, because the batch may then be
+		// in the wrong partition for its keys. The batch stays queued until new metadata settles that. In a transaction, an
+		// offset that went back causes an abort instead.
 		if !p.acceptOffsetLocked(part, b, result.Offset) {
 			b.maybeAppended = true
 			p.retryLaterLocked(part, classTransient)
@@ -210,6 +223,7 @@ func (p *Publisher) handleResultLocked(
 
 	switch info.class {
 	case classTransient:
+		// A request that waits for replicas delays its whole connection, so the resends move to the slowConn.
 		if info.awaitsReplicas && !part.awaitsReplicas {
 			part.awaitsReplicas = true
 			p.assignSenderLocked(part)
@@ -232,6 +246,7 @@ func (p *Publisher) handleResultLocked(
 			part.sequenceGap = true
 			p.scheduleRefreshLocked(part.topic, 0)
 		}
+		// Only the coordinator can raise a transaction's epoch, so the batch cannot be resent under a new one.
 		if p.txn != nil {
 			part.unsentBytes += b.size
 			p.failTxnLocked(err)
@@ -242,6 +257,7 @@ func (p *Publisher) handleResultLocked(
 		p.isolatePoisonLocked(part, info, result, unknownBefore, err)
 	case classFatal:
 		part.unsentBytes += b.size
+		// The abort asks the coordinator whether another instance has really taken over.
 		if p.txn != nil && result.Err == sarama.ErrProducerFenced {
 			p.failTxnLocked(err)
 			break
@@ -255,6 +271,7 @@ func (p *Publisher) handleResultLocked(
 func (p *Publisher) responseErrorLocked(result *sarama.ProduceResponseBlock, b *batch) error {
 	var err error = conn.CodeError(result.Err)
 	message := result.ErrorMessage
+	// The message about a record is more specific than the one about its batch.
 	if e := result.RecordErrors; b.count == 1 && len(e) > 0 && e[0].BatchIndexErrorMessage != nil {
 		message = e[0].BatchIndexErrorMessage
 	}
@@ -387,6 +404,7 @@ func (p *Publisher) acknowledge(acked []*batch, r *request) {
 	for _, b := range acked {
 		part := r.parts[slices.Index(r.batches, b)]
 		t := part.topic
+		// A parked key is released when a redrive has passed its dead letters, so parking needs their offsets.
 		if replacements > 0 && p.parking != nil {
 			p.noteAckedLettersLocked(part, b)
 		}
@@ -401,6 +419,7 @@ func (p *Publisher) acknowledge(acked []*batch, r *request) {
 		}
 	}
 
+	// Other partitions may be stuck while these are acknowledged, and the freed memory lets whatever waited continue.
 	p.stallLeftBehindLocked(p.respondedAt)
 	p.resumePoisonLocked()
 	p.wakePublishLocked()

@@ -6,6 +6,12 @@ import (
 	"outbox-relay/router"
 )
 
+// This file takes a record from Publish to a sender: it queues the record in a partition, lets more records gather, and
+// then makes the partition ready.
+//
+// A record's partition cannot always be chosen at once, for example before the topic's first metadata. The record then
+// waits in topic.unrouted. All later records of the topic wait there too, because they must not overtake it.
+
 // queueUnroutedLocked queues a record for a topic that is not routable. routeLocked chooses its partition later.
 func (p *Publisher) queueUnroutedLocked(t *topic, rec *router.Record, layout entryLayout, tag entryTag) {
 	p.refreshIfIdleLocked(t)
@@ -26,12 +32,13 @@ func (p *Publisher) queueUnroutedLocked(t *topic, rec *router.Record, layout ent
 // reserveLocked returns n bytes at the end of a partition's queue. The caller must write the entry into them before it
 // releases the lock, because the partition's sender may already have been woken.
 func (p *Publisher) reserveLocked(part *partition, txnNum uint32, n, bodySize int, millis int64) []byte {
+	// A batch belongs to one transaction. Its size is limited before compression, so it fits however badly it compresses.
 	b := part.openBatch()
 	if b == nil || b.txnNum != txnNum || !b.fits(bodySize, millis, min(part.topic.limits.maxMessage, p.opts.MaxBatch)) {
 		b = &batch{openedAt: time.Now(), txnNum: txnNum, plainUpTo: min(smallBatch, part.topic.limits.maxMessage)}
 		part.enqueue(b)
 	}
-	if part.sender == nil {
+	if part.sender == nil { // only new metadata can show the partition's leader
 		p.refreshIfIdleLocked(part.topic)
 	}
 
@@ -40,6 +47,7 @@ func (p *Publisher) reserveLocked(part *partition, txnNum uint32, n, bodySize in
 	part.unsentBytes += b.size - before
 	part.topic.routed++
 
+	// A halted partition sends nothing more. Its records are counted separately, so that Drain does not wait for them.
 	if part.halted != nil {
 		p.haltedRecords++
 		return dst
@@ -100,7 +108,7 @@ func (p *Publisher) flushOldestLocked() {
 	}
 
 	part.gathering = false
-	if part.unsentBytes > 0 {
+	if part.unsentBytes > 0 { // the records may have been sent without a flush
 		part.due = true
 		p.advanceLocked(part)
 	}
@@ -109,6 +117,7 @@ func (p *Publisher) flushOldestLocked() {
 // advanceLocked takes the next step for a partition's head, if any is possible. Usually that is to hand the partition
 // to its sender. A needless call is harmless, so any code that may have removed an obstacle calls it.
 func (p *Publisher) advanceLocked(part *partition) {
+	// A partition has at most one batch in flight, so that a resend can never land after a later batch.
 	if len(part.queue) == 0 || part.inFlight != nil || part.halted != nil {
 		return
 	}
@@ -127,6 +136,7 @@ func (p *Publisher) advanceLocked(part *partition) {
 		return
 	}
 
+	// Whatever removes one of these obstacles, such as new metadata or a flush, calls advanceLocked again.
 	if part.sender == nil || part.scheduled || part.pausedByParking || !part.sendable() {
 		return
 	}
@@ -154,7 +164,7 @@ func (p *Publisher) delayLocked(part *partition) {
 
 // routeLocked moves a topic's unrouted records to their partitions, in order, as far as the topic's state allows.
 func (p *Publisher) routeLocked(t *topic) {
-	if len(t.parts) == 0 || t.limitsAt.IsZero() {
+	if len(t.parts) == 0 || t.limitsAt.IsZero() { // no record can be checked yet
 		return
 	}
 
@@ -168,6 +178,7 @@ func (p *Publisher) routeLocked(t *topic) {
 		t.grownTo = 0
 	}
 
+	// A record that failed a check on stale metadata is checked again only once the refresh has arrived.
 	now := time.Now()
 	if t.checking && !t.fresh(now) {
 		return
@@ -202,6 +213,7 @@ func (p *Publisher) routeBatchLocked(t *topic, b *batch, now time.Time) (rest *b
 		return nil
 	}
 
+	// Once one record has to stay, all later ones go to rest too, which keeps their order.
 	for e := range b.entries() {
 		if rest == nil && t.blockers == 0 && p.routeEntryLocked(t, e, b.txnNum, now) {
 			continue
@@ -224,6 +236,7 @@ func (p *Publisher) routeBatchLocked(t *topic, b *batch, now time.Time) (rest *b
 // routeEntryLocked moves one record to its partition. It returns false if the record fails a check against stale
 // metadata.
 func (p *Publisher) routeEntryLocked(t *topic, e entry, txnNum uint32, now time.Time) bool {
+	// The record may have waited for long, and its earlier publish time must not fail the check of the timestamp.
 	if p.origins[e.origin()].publishTime {
 		e.setMillis(now.UnixMilli())
 	}
@@ -251,7 +264,7 @@ func (p *Publisher) routeEntryLocked(t *topic, e entry, txnNum uint32, now time.
 	b.addCopy(&p.chunks, e)
 	b.poison = p.poisonOfEntryLocked(e, t.name, part.index, reason, err)
 	if want != router.AnyPartition {
-		b.poison.Partition = want
+		b.poison.Partition = want // report the partition that the record names, even if that does not exist
 	}
 	p.queuePoisonBatchLocked(part, b)
 	return true

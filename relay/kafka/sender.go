@@ -60,20 +60,20 @@ type sender struct {
 	extraTimeout time.Duration // settings.extraTimeout
 
 	// Publisher.mu guards the fields from here to responseTime.
-	retired     bool
+	retired     bool         // metadata does not list the node any more, so run ends
 	ready       []*partition // the partitions to send, in this order; some may have moved to another sender
 	requests    []*request   // in flight, oldest first
 	spareSeqs   [][]uint64   // the request.seqs of acknowledged requests, for reuse
 	link        *conn.Link   // nil without a connection
 	failedLink  *conn.Link   // the last connection on which a request failed
 	respondedAt time.Time    // when the last response arrived
-	timeouts    int          // connections cut since then for a timeout, at most maxDoublings
+	timeouts    int          // connections that have timed out since then, at most maxDoublings
 	dialing     *conn.Link   // the connection being dialed
 	dialedAt    time.Time    // when the last dial began
 	failures    int          // failed dials since the last successful one
 	lastErr     error
 	pausedUntil time.Time  // nothing is sent before this time
-	ignoredLink *conn.Link // a connection that the broker throttles for even longer
+	ignoredLink *conn.Link // a connection that the broker will ignore even after pausedUntil
 
 	responseTime responseTime // of link
 
@@ -95,7 +95,7 @@ type request struct {
 	seqs     []uint64      // the caller's sequence numbers of all records
 	sentAt   time.Time     // zero until the request is about to be written
 	timeout  time.Duration // how long the broker may wait for replicas
-	timedOut bool          // its connection was cut because a response was overdue
+	timedOut bool          // the clock has closed its connection, because a response took too long
 }
 
 // senderOfLocked returns the sender of a node's mainConn or slowConn, and starts the sender on first use.
@@ -129,8 +129,11 @@ func (s *sender) run(ctx context.Context) {
 			return
 		case <-s.wake:
 		}
+
+		// One wake-up may stand for many notifications, so the sender continues until nothing is ready.
 		for s.sendOne(ctx) {
 		}
+
 		s.p.mu.Lock()
 		retired = s.retired
 		s.p.mu.Unlock()
@@ -142,7 +145,7 @@ func (s *sender) sendOne(ctx context.Context) bool {
 	if !s.shouldSend() {
 		return false
 	}
-	if rest := s.throttleWait(); rest > 0 {
+	if rest := s.throttleWait(); rest > 0 { // pause before taking any batch, so that the batches can still grow
 		return backoff.Sleep(ctx, rest) == nil
 	}
 
@@ -172,6 +175,7 @@ func (s *sender) sendOne(ctx context.Context) bool {
 	if !s.awaitTurn(ctx, r) {
 		return false
 	}
+	// Send does not wait for the response, so the sender can build the next request meanwhile.
 	s.pipe.Send(frame, func(resp *sarama.ProduceResponse, err error) { s.p.handleResponse(r, resp, err) })
 	s.encoder.Forget()
 	return true
@@ -199,7 +203,7 @@ func (s *sender) awaitTurn(ctx context.Context, r *request) bool {
 	s.p.mu.Lock()
 	defer s.p.mu.Unlock()
 	r.sentAt = time.Now()
-	s.p.startWatchLocked(r.sentAt)
+	s.p.startWatchLocked(r.sentAt) // the pipe has no deadlines, so the clock has to notice a missing response
 	return true
 }
 
@@ -213,10 +217,11 @@ func (s *sender) connect(ctx context.Context) (*conn.Link, error) {
 		return l, nil
 	}
 
+	// The timeouts double after each failed dial, because the broker may only be slow.
 	s.disconnect()
 	l, err := conn.Dial(ctx, &p.opts.conn, addr, responseTimeout<<doublings, func(l *conn.Link) {
-		// A frozen broker can block the dial for seconds. Meanwhile the clock looks for new leaders, and a change of the
-		// broker's address cuts the connection.
+		// An unresponsive broker can block the dial for seconds. Recording the dial lets the clock look for new leaders
+		// meanwhile, and lets updateNodeLocked close the connection if the broker's address changes.
 		p.mu.Lock()
 		s.dialing, s.dialedAt = l, time.Now()
 		p.startWatchLocked(s.dialedAt)
@@ -298,7 +303,7 @@ func (s *sender) backOffAfterDial(ctx context.Context, err error) bool {
 	}
 
 	p.mu.Lock()
-	if s.lastErr == nil || conn.Cause(s.lastErr) != conn.Cause(err) {
+	if s.lastErr == nil || conn.Cause(s.lastErr) != conn.Cause(err) { // log each cause once, not each attempt
 		p.opts.Logger.Warn("cannot connect to broker", "broker", s.node.addr, "err", err)
 	}
 	s.lastErr = err
@@ -350,11 +355,13 @@ func (s *sender) buildRequest(l *conn.Link) *request {
 			p.advanceLocked(part)
 			continue
 		}
+		// Parked keys are looked for at this last moment, because a key can be parked while its records wait.
 		if part.sendable() && part.queue[0].poison == nil && !p.divertParkedLocked(part) {
 			p.addHeadLocked(part, r)
 		}
 	}
 
+	// Only the partitions that did not fit stay in the list.
 	n := copy(s.ready, s.ready[i:])
 	clear(s.ready[n:])
 	s.ready = s.ready[:n]
@@ -406,7 +413,7 @@ func (p *Publisher) addHeadLocked(part *partition, r *request) {
 	}
 
 	p.metrics.attempts.Add(float64(b.count))
-	b.sealed = true
+	b.sealed = true // a resend must have exactly the same records
 	part.inFlight = r
 	part.unsentBytes -= b.size
 	if len(part.queue) == 1 {

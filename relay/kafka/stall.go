@@ -8,8 +8,13 @@ import (
 	"outbox-relay/internal/support/async"
 )
 
-// Most stalls are recognized by their error code. This file finds the other partitions that make no progress: those
-// that keep failing for any reason, and those that wait without an error while other partitions are acknowledged.
+// A topic or a partition is stalled if its records cannot be delivered for now. The publisher keeps retrying them. It
+// marks the stall so that Stats can report it, and so that the relay can recall the records before they fill the
+// buffer.
+//
+// Most stalls are recognized by an error code or by metadata. This file also finds the other partitions that make no
+// progress: those that keep failing for any reason, and those that wait without an error while other partitions are
+// acknowledged.
 
 // Reasons of a stalled topic, see [Stall].
 const (

@@ -18,7 +18,7 @@ type Stats struct {
 	// Options.Window counts it.
 	InFlightRecords int
 	InFlightBytes   int64
-	// HeldRecords counts those in halted partitions: the poison records and everything after them.
+	// HeldRecords counts the records in halted partitions: the poison records and everything after them.
 	HeldRecords int
 	// ParkedKeys counts the keys whose records become dead letters; see [Parking].
 	ParkedKeys int

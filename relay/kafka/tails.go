@@ -73,9 +73,9 @@ func newTailChecker(p *Publisher) *tailChecker {
 	}
 }
 
-// ensureChecked reports whether a round has checked the current leader of every written partition among the given
-// topics. An election is when a partition can lose its tail. If a leader is unchecked, ensureChecked asks for a round.
-// It does not block.
+// ensureChecked asks for a round unless every written partition of the given topics has been checked under its current
+// leader, because a partition can lose its tail at an election. It returns true if no round is needed. It does not
+// block.
 func (c *tailChecker) ensureChecked(topics map[string]*sarama.TopicMetadata) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -150,6 +150,7 @@ func (c *tailChecker) run(ctx context.Context) {
 func (c *tailChecker) round(ctx context.Context, epochs leaderEpochs) {
 	written := &c.p.opts.Cluster.Topics
 	deadline := time.Now().Add(tailsPatience)
+	// A partition is short if its leader reports an end before the acknowledged one.
 	short := map[partitionID]int64{} // the ackedEnd of each partition that was short once
 	var witnesses []string           // the brokers to ask for the leaders first
 
@@ -160,7 +161,7 @@ func (c *tailChecker) round(ctx context.Context, epochs leaderEpochs) {
 		for _, t := range c.p.readTails(ctx, meta, epochs) {
 			switch {
 			case t.end == unknownEnd:
-				// It is worth waiting for a partition that was short, or whose leader has not been checked yet.
+				// Another attempt is worthwhile for a partition that was short, or whose leader has not been checked yet.
 				undecided = undecided || short[t.partitionID] > 0 || !c.checked.covers(t.partitionID, t.epoch)
 			case t.end >= t.ackedEnd:
 				delete(short, t.partitionID)

@@ -8,6 +8,9 @@ import (
 	"outbox-relay/internal/problem"
 )
 
+// A broker enforces a quota by asking for a pause in its response, and by ignoring the connection for that long.
+// Without the pause, the next request would look as if it had timed out.
+
 const (
 	// defaultMaxThrottle bounds the pause that a broker can request (KIP-219). With a quota far below the load, a broker
 	// requests minutes and ignores the connection for that long, even if the quota is lifted.
@@ -41,8 +44,8 @@ func (p *Publisher) throttleLocked(s *sender, l *conn.Link, pause time.Duration)
 	}
 }
 
-// throttleWait returns how long the sender must still wait. After that, it cuts a connection that the broker would
-// ignore for longer.
+// throttleWait returns how long the sender must still wait. Once the pause is over, it also closes the ignoredLink, if
+// any, so that the sender dials a new connection.
 func (s *sender) throttleWait() time.Duration {
 	s.p.mu.Lock()
 	defer s.p.mu.Unlock()

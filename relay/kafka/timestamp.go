@@ -9,6 +9,9 @@ import (
 	"outbox-relay/relay/kafka/produce"
 )
 
+// A topic deletes or rejects records by the age of their timestamps, and a record from a backlog may be old when it is
+// sent. This file warns before records reach that age, and renews the timestamps of rules that use the publish time.
+
 const (
 	// ageWarningRatio is the fraction of its topic's age limit at which a record causes a warning.
 	ageWarningRatio = 0.5

@@ -52,8 +52,8 @@ type topic struct {
 	unrouted []*batch // records that have no partition yet, in order
 	routed   int      // records that have a partition and are not yet acknowledged
 	lastNow  int64    // the latest time that timeForCheck read, in milliseconds
-	checking bool
-	blockers int // poison batches with blocksTopic
+	checking bool     // a record waits to be checked again after a refresh
+	blockers int      // poison batches with blocksTopic
 
 	refreshAt   time.Time // when the next refresh is due, or zero
 	askedAt     time.Time // when metadata was last requested
@@ -127,8 +127,9 @@ func (t *topic) unblock(b *batch) {
 	}
 }
 
-// timeForCheck returns the current time for check, or zero if the timestamp is valid at any time: it is not in the
-// future and the topic accepts any age. Reading the time for every record would cost as much as taking the lock.
+// timeForCheck returns the current time for check, or zero if the timestamp needs no check. Reading the time for every
+// record would cost as much as taking the lock. So timeForCheck remembers the last time that it read: a timestamp
+// before that time is not in the future, and is valid if the topic accepts any age.
 func (t *topic) timeForCheck(millis int64) time.Time {
 	l := &t.limits
 	validAtAnyTime := l.before == unlimited && millis <= t.lastNow

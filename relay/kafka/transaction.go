@@ -79,8 +79,9 @@ func newTransaction(p *Publisher, c *txn.Coordinator) *transaction {
 // large or old. It requires Options.Coordinator.
 func (p *Publisher) Due() <-chan struct{} { return p.txn.due }
 
-// Cut adds rec, the checkpoint, to the open transaction and starts the next one. The records published before Cut and
-// rec become visible together or not at all; Commit returns nil once they are. Later records are sent only after that.
+// Cut ends the open transaction: it adds rec, the checkpoint, to that transaction and starts the next one. The records
+// published before Cut and rec become visible together or not at all; Commit returns nil once they are. Later records
+// are sent only after that.
 //
 // Cut does not block. It must not run concurrently with Publish, and each Cut is followed by one Commit on the same
 // goroutine. It fails if rec is poison or the previous transaction is not committed.
@@ -300,7 +301,7 @@ func (t *transaction) run(ctx context.Context) {
 func (t *transaction) begin(ctx context.Context) bool {
 	p := t.p
 	for failures := 0; ; failures++ {
-		producer, err := t.coordinator.Abort(ctx)
+		producer, err := t.coordinator.Abort(ctx) // Abort takes a new epoch, even if no transaction is open
 		p.mu.Lock()
 		if err == nil {
 			p.producerID, p.epoch, p.producerIDErr = producer.ID, producer.Epoch, nil
@@ -398,7 +399,7 @@ func (t *transaction) addPartitions(ctx context.Context) bool {
 			case retry:
 				p.stallPartitionLocked(part, StallNotAuthorized, now)
 			case err == nil: // any other error has ended the publisher
-				// txnNum is still current: Commit waits for the records that these partitions hold.
+				// txnNum cannot have been committed during the call, because Commit waits for these partitions' records.
 				part.joining, part.joinedTxn = false, txnNum
 				p.advanceLocked(part)
 			}
@@ -450,7 +451,7 @@ func (t *transaction) countAcceptedLocked(size int) {
 
 	if t.records == 1 {
 		t.openedAt = time.Now()
-		t.pacer.addAcked(t.openedAt, 0)
+		t.pacer.addAcked(t.openedAt, 0) // lets the measured rate decay over the time without records
 		t.p.clock.arm(t.openedAt.Add(t.maxAge()))
 	}
 	if t.records >= maxTxnRecords || t.bytes >= maxTxnBytes {
