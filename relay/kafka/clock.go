@@ -45,22 +45,21 @@ func (c *clock) arm(at time.Time) {
 	c.timer.Reset(max(time.Until(at), 0))
 }
 
-// run returns the clock's goroutine, which ticks until ctx ends.
-func (c *clock) run(p *Publisher) func(ctx context.Context) {
-	return func(ctx context.Context) {
-		defer c.timer.Stop()
-		for {
-			select {
-			case <-ctx.Done():
-				return
-			case <-c.timer.C:
-			}
-			c.mu.Lock()
-			c.at = time.Time{}
-			c.mu.Unlock()
-			p.tick(time.Now())
-			p.abandonUnlessAllowed(time.Now())
+// runClock ticks whenever the clock's timer fires, until ctx ends.
+func (p *Publisher) runClock(ctx context.Context) {
+	c := p.clock
+	defer c.timer.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-c.timer.C:
 		}
+		c.mu.Lock()
+		c.at = time.Time{}
+		c.mu.Unlock()
+		p.tick(time.Now())
+		p.abandonUnlessAllowed(time.Now())
 	}
 }
 

@@ -174,9 +174,7 @@ func (part *partition) nextEpoch(newID bool) bool {
 
 // pop removes the head.
 func (part *partition) pop() {
-	n := copy(part.queue, part.queue[1:])
-	part.queue[n] = nil
-	part.queue = part.queue[:n]
+	part.queue = slices.Delete(part.queue, 0, 1)
 }
 
 // replaceHead puts several batches in the place of the head.

@@ -173,7 +173,7 @@ func (p *Publisher) Run(ctx context.Context) error {
 	p.unlockAndRunCallbacks()
 
 	p.spawn(p.control.run)
-	p.spawn(p.clock.run(p))
+	p.spawn(p.runClock)
 	if p.opts.reportsLosses {
 		p.spawn(p.tails.run)
 	}

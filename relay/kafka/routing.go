@@ -1,6 +1,7 @@
 package kafka
 
 import (
+	"slices"
 	"time"
 
 	"outbox-relay/router"
@@ -102,9 +103,7 @@ func (p *Publisher) flushOldestLocked() {
 		p.gathering, p.gatheringHead = p.gathering[:0], 0
 	}
 	if p.gatheringHead > 256 && p.gatheringHead*2 > len(p.gathering) {
-		n := copy(p.gathering, p.gathering[p.gatheringHead:])
-		clear(p.gathering[n:])
-		p.gathering, p.gatheringHead = p.gathering[:n], 0
+		p.gathering, p.gatheringHead = slices.Delete(p.gathering, 0, p.gatheringHead), 0
 	}
 
 	part.gathering = false

@@ -362,9 +362,7 @@ func (s *sender) buildRequest(l *conn.Link) *request {
 	}
 
 	// Only the partitions that did not fit stay in the list.
-	n := copy(s.ready, s.ready[i:])
-	clear(s.ready[n:])
-	s.ready = s.ready[:n]
+	s.ready = slices.Delete(s.ready, 0, i)
 	if len(r.batches) == 0 {
 		return nil
 	}

@@ -8,6 +8,7 @@ import (
 	"io"
 	"net"
 	"os"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -238,9 +239,7 @@ func (p *Pipe) deliver(frame []byte) error {
 	}
 
 	p.mu.Lock()
-	n := copy(p.inFlight, p.inFlight[1:])
-	p.inFlight[n] = request{}
-	p.inFlight = p.inFlight[:n]
+	p.inFlight = slices.Delete(p.inFlight, 0, 1)
 	p.mu.Unlock()
 	done(resp, nil)
 	return nil
