@@ -47,7 +47,7 @@ type archivedFile struct {
 
 	needs       *gtid.Set // the purged transactions that precede the file, which the Reader must have first
 	count       uint64    // the size of needs, or with file offsets the file's number; files are sorted by it
-	seeded      uint32    // if it is the first after a backup, the second before its first transaction
+	backupUntil uint32    // if it is the first after a backup, the second before its first transaction
 	foreign     error     // why the file does not fit the server's other files, or nil
 	beforeReset bool      // the server wrote it before a reset, so its reused GTIDs must not be read
 	// unverifiedLoss is set if nothing shows that it leads to the server, and no hole would halt the Reader after it.
@@ -149,7 +149,7 @@ func (a *archive) refresh(ctx context.Context, c *Conn, s *Server, kind gtid.Kin
 	if err := a.accountForRestoredBackup(ctx, s); err != nil {
 		return err
 	}
-	if err := a.noteSeeds(ctx); err != nil {
+	if err := a.placeRestoredFiles(ctx); err != nil {
 		return err
 	}
 	slices.SortStableFunc(a.files, func(f, g *archivedFile) int {

@@ -22,7 +22,7 @@ type archiveDump struct {
 	stream archiveStream
 	close  func()
 
-	passing   bool // the current transaction is not one that the server has purged, so it is left out
+	skipping  bool // the current transaction is not one that the server has purged, so it is left out
 	warned    bool // of a transaction that the server has not executed
 	filtered  bool // the file has left out a transaction
 	anonymous bool // a transaction without a GTID was left out
@@ -126,7 +126,7 @@ func (r *Reader) archivedEvent() (tx *Transaction, err error) {
 		case event.TypeIncident:
 			tx, err = r.archivedIncident(ev)
 		default:
-			if d.passing {
+			if d.skipping {
 				err = ev.Skip()
 			} else {
 				tx, err = r.handle(ev)
@@ -160,11 +160,11 @@ func (r *Reader) beginArchived(ev *wire.Event) error {
 		if !d.anonymous {
 			r.reportLoss(anonymousLoss(r.dump.server, r.lastCommit()))
 		}
-		d.passing, d.anonymous = true, true
+		d.skipping, d.anonymous = true, true
 		return nil
 	}
-	d.passing = id != (gtid.GTID{}) && !a.purged.Contains(id) && !r.current.open
-	if d.passing {
+	d.skipping = id != (gtid.GTID{}) && !a.purged.Contains(id) && !r.current.open
+	if d.skipping {
 		if !d.warned && !r.dump.server.Executed.Contains(id) {
 			d.warned = true
 			r.log.Warn("leaving out archived transactions that the source has not executed",
@@ -181,8 +181,8 @@ func (r *Reader) beginArchived(ev *wire.Event) error {
 	return r.checkCommitTime(ev)
 }
 
-// loseFiltered reports, once for a file, that it has the many holes of a filter. Nobody could skip them one by one.
-func (r *Reader) loseFiltered(d *archiveDump) {
+// reportFiltered reports, once for a file, that it has the many holes of a filter. Nobody could skip them one by one.
+func (r *Reader) reportFiltered(d *archiveDump) {
 	if !d.filtered {
 		r.reportLoss(&loss.Loss{
 			Reason: loss.Purged, From: r.lastCommit(),

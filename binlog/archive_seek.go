@@ -49,22 +49,22 @@ func (c *Conn) archiveBefore(ctx context.Context, s *Server) (a *archive, unread
 	return a, unreadable, nil
 }
 
-// archiveStartAt returns the newest file of Login.BinlogDir that was begun before t, or that no binlog precedes. If
+// archiveHeadBefore returns the newest file of Login.BinlogDir that was begun before t, or that no binlog precedes. If
 // there is none, and for the zero time, it returns the first of the files that lead to the server's binlog without a
 // missing number. It returns nil if the directory adds nothing to the server's binlog. Only reading proves that the
 // files are complete.
-func (c *Conn) archiveStartAt(ctx context.Context, s *Server, t time.Time) (*fileHead, error) {
+func (c *Conn) archiveHeadBefore(ctx context.Context, s *Server, t time.Time) (*fileHead, error) {
 	a, _, err := c.archiveBefore(ctx, s)
 	if err != nil {
 		return nil, err
 	}
-	if f := a.find(func(f *archivedFile) bool { return int64(f.begun()) < t.Unix() }); f != nil {
-		return a.startAt(ctx, f, s), nil
+	if f := a.find(func(f *archivedFile) bool { return int64(f.precededUntil()) < t.Unix() }); f != nil {
+		return a.headOf(ctx, f, s), nil
 	}
-	first, err := a.firstInARow(ctx)
-	start := a.startAt(ctx, first, s)
+	first, err := a.oldestContiguous(ctx)
+	start := a.headOf(ctx, first, s)
 	if err == nil && !t.IsZero() && len(a.files) > 0 && (start == nil || !start.first) {
-		if oldest := a.startAt(ctx, a.files[len(a.files)-1], s); oldest.first {
+		if oldest := a.headOf(ctx, a.files[len(a.files)-1], s); oldest.first {
 			return oldest, nil // reading from it names the missing file
 		}
 	}
@@ -93,15 +93,15 @@ func (c *Conn) archiveEarliest(ctx context.Context, s *Server) (*fileHead, error
 			}
 		}
 	}
-	return a.startAt(ctx, first, s), nil
+	return a.headOf(ctx, first, s), nil
 }
 
-// startAt returns the head of a file, or nil for none.
-func (a *archive) startAt(ctx context.Context, f *archivedFile, s *Server) *fileHead {
+// headOf returns the head of a file, or nil for none.
+func (a *archive) headOf(ctx context.Context, f *archivedFile, s *Server) *fileHead {
 	if f == nil {
 		return nil
 	}
-	start := &fileHead{position: a.positionBefore(f, s), created: f.begun(), anonymousUntil: a.anonymousUntil(ctx, f)}
+	start := &fileHead{position: a.positionBefore(f, s), created: f.precededUntil(), anonymousUntil: a.anonymousUntil(ctx, f)}
 	if a.kind == gtid.KindFile {
 		start.first = f.Number == 1
 		start.position.AddRange(gtid.Origin{Server: s.UUID, File: uint32(f.Number), Created: f.Created}.Range())
@@ -117,17 +117,17 @@ func (a *archive) precedesServer(f *archivedFile) bool {
 	return a.precedesByNumber(f) && f.Created <= a.oldest.Created
 }
 
-// firstInARow returns the oldest of the files that lead to the server's binlog without a hole, or nil. It walks back
+// oldestContiguous returns the oldest of the files that lead to the server's binlog without a hole, or nil. It walks back
 // from the server's oldest binlog. Where one server's files begin, it continues with those of another server, such as a
 // former primary, if they reach that far.
-func (a *archive) firstInARow(ctx context.Context) (first *archivedFile, err error) {
+func (a *archive) oldestContiguous(ctx context.Context) (first *archivedFile, err error) {
 	for at := a.serverOldestFile(); ; at = first {
 		earlier := func(f *archivedFile) bool { return f.ServerID == at.ServerID && f.Number < at.Number }
 		before := a.find(func(f *archivedFile) bool {
 			return follows(at.File, f.File) && (first == nil || f.count <= first.count)
 		})
 		if before == nil && a.kind != gtid.KindFile && a.find(earlier) == nil {
-			if before, err = a.reaching(ctx, at); err != nil {
+			if before, err = a.findPredecessor(ctx, at); err != nil {
 				return nil, err
 			}
 		}
@@ -138,9 +138,9 @@ func (a *archive) firstInARow(ctx context.Context) (first *archivedFile, err err
 	}
 }
 
-// reaching returns a file that starts before next and has all the transactions up to it, or nil. It reads only the last
+// findPredecessor returns a file that starts before next and has all the transactions up to it, or nil. It reads only the last
 // such file of each server.
-func (a *archive) reaching(ctx context.Context, next *archivedFile) (*archivedFile, error) {
+func (a *archive) findPredecessor(ctx context.Context, next *archivedFile) (*archivedFile, error) {
 	last := map[uint32]uint64{} // the highest count of each server_id
 	for _, f := range a.files {
 		if next.File != &a.oldest && f.count >= next.count || f.count < last[f.ServerID] {
@@ -157,9 +157,9 @@ func (a *archive) reaching(ctx context.Context, next *archivedFile) (*archivedFi
 	return nil, nil
 }
 
-// readsThroughArchive reads Login.BinlogDir from a position until the server can continue, and returns the possible
+// dryRunArchive reads Login.BinlogDir from a position until the server can continue, and returns the possible
 // loss or the error that a Reader would meet on the way.
-func (c *Conn) readsThroughArchive(ctx context.Context, s *Server, from *gtid.Set, place Place) (*loss.Loss, error) {
+func (c *Conn) dryRunArchive(ctx context.Context, s *Server, from *gtid.Set, place Place) (*loss.Loss, error) {
 	o := scanOptions(c.login(), from)
 	o.Place = place
 	r, err := newScanner(o, scanTargets{})
@@ -172,15 +172,15 @@ func (c *Conn) readsThroughArchive(ctx context.Context, s *Server, from *gtid.Se
 			return nil, fmt.Errorf("reading source.binlog_dir: %w", err)
 		}
 	}
-	if unproved := r.archive.unverifiedLossBefore(r.gtids.seen); unproved != nil {
-		return unproved, nil
+	if unverified := r.archive.unverifiedLossBefore(r.gtids.seen); unverified != nil {
+		return unverified, nil
 	}
 	return c.archivedAnonymous(ctx, s, r.gtids.location)
 }
 
-// noteSeeds places the files of any server that was seeded from a backup. Their heads do not list its transactions, so
+// placeRestoredFiles places the files of any server that was seeded from a backup. Their heads do not list its transactions, so
 // only the numbers at which the files begin show it.
-func (a *archive) noteSeeds(ctx context.Context) error {
+func (a *archive) placeRestoredFiles(ctx context.Context) error {
 	if a.kind == gtid.KindFile {
 		return nil
 	}
@@ -189,34 +189,34 @@ func (a *archive) noteSeeds(ctx context.Context) error {
 		return cmp.Or(cmp.Compare(f.ServerID, g.ServerID), cmp.Compare(g.Number, f.Number))
 	})
 	var later *archivedFile
-	var seed *gtid.Set
+	var backup *gtid.Set
 	for _, f := range files {
 		start, err := a.startingGTIDs(ctx, f)
 		if err != nil {
 			return err
 		}
 		if start.IsEmpty() && later != nil && later.Before.IsEmpty() && later.ServerID == f.ServerID {
-			f.seeded = later.seeded // nothing was logged between their heads
+			f.backupUntil = later.backupUntil // nothing was logged between their heads
 		} else {
-			seed, err = a.seedOf(ctx, f)
+			backup, err = a.backupBefore(ctx, f)
 			if err != nil {
 				return err
 			}
-			f.seeded = 0
-			if f.Before.IsEmpty() && !seed.IsEmpty() {
-				f.seeded = max(f.replicated.latestCommit, 1) - 1 // so that a start in that second is accepted
+			f.backupUntil = 0
+			if f.Before.IsEmpty() && !backup.IsEmpty() {
+				f.backupUntil = max(f.replicated.latestCommit, 1) - 1 // so that a start in that second is accepted
 			}
 		}
-		f.count += gtid.Minus(seed, f.needs).Count()
-		f.needs.AddSet(seed)
+		f.count += gtid.Minus(backup, f.needs).Count()
+		f.needs.AddSet(backup)
 		later = f
 	}
 	return nil
 }
 
-// seedOf returns the purged transactions that precede the first ones that a file's server has logged. The caller must
+// backupBefore returns the purged transactions that precede the first ones that a file's server has logged. The caller must
 // have called startingGTIDs, which sets f.opening.
-func (a *archive) seedOf(ctx context.Context, f *archivedFile) (*gtid.Set, error) {
+func (a *archive) backupBefore(ctx context.Context, f *archivedFile) (*gtid.Set, error) {
 	if !f.Before.IsEmpty() {
 		return a.purgedBelow(f.Before), nil
 	}
@@ -288,5 +288,5 @@ func (a *archive) purgedInDomainBefore(id gtid.GTID) *gtid.Set {
 	return a.purgedBelow(setOf(single(id)))
 }
 
-// begun returns the last second in which a transaction before the file may have committed.
-func (f *archivedFile) begun() uint32 { return max(f.Created, f.seeded) }
+// precededUntil returns the last second in which a transaction before the file may have committed.
+func (f *archivedFile) precededUntil() uint32 { return max(f.Created, f.backupUntil) }

@@ -27,8 +27,8 @@ type archiveStream struct {
 func (f *archivedFile) walk(ctx context.Context, visit func(*wire.Event) bool) (end binlogfile.End, _ error) {
 	err := f.Read(func(r *binlogfile.Reader) error {
 		stream := &archiveStream{ctx: ctx, file: r}
-		pk := wire.NewFilePackets(stream, make([]byte, probeBufferSize), func() {})
-		for ev := new(wire.Event); pk.Next(ev) == nil && ev.Skip() == nil; {
+		packets := wire.NewFilePackets(stream, make([]byte, probeBufferSize), func() {})
+		for ev := new(wire.Event); packets.Next(ev) == nil && ev.Skip() == nil; {
 			if !visit(ev) {
 				break
 			}

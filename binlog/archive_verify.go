@@ -284,17 +284,17 @@ func (a *archive) checkLeadsTo(ctx context.Context, f, next *archivedFile, have 
 // compareUnpurgedCommit compares the commit time of a transaction that is both in the file and in the server's binlog.
 // If the times differ, the GTID was reused, and it sets f.problem. It reports whether a comparison was possible.
 func (a *archive) compareUnpurgedCommit(ctx context.Context, f *archivedFile) (bool, error) {
-	kept := f.contents.firstUnpurged
+	unpurged := f.contents.firstUnpurged
 	// There is nothing to compare if the file has no such transaction, or if the server has purged it since the scan.
-	if kept.Micros == 0 || a.purged.Contains(kept.Last) {
+	if unpurged.Micros == 0 || a.purged.Contains(unpurged.Last) {
 		return false, nil
 	}
 
-	probe := commitTimeProbe{ctx: ctx, login: a.login, server: a.server, gtids: single(kept.Last)}
-	micros, err := probe.commitTime(kept.Last.Number)
-	if err == nil && micros != 0 && micros != kept.Micros {
+	probe := commitTimeProbe{ctx: ctx, login: a.login, server: a.server, gtids: single(unpurged.Last)}
+	micros, err := probe.commitTime(unpurged.Last.Number)
+	if err == nil && micros != 0 && micros != unpurged.Micros {
 		f.problem = foreignBecause("its transaction %s committed at %s, but the server's at %s",
-			kept.Last, microsText(kept.Micros), microsText(micros))
+			unpurged.Last, microsText(unpurged.Micros), microsText(micros))
 	}
 	return micros != 0, err
 }

@@ -49,7 +49,7 @@ func (c *columnTracker) applyStatement(ev *wire.Event, q event.Query) {
 	var happened []ddl.Effect
 	for _, e := range effects {
 		table := c.key(TableName(e.Table))
-		if c.reader.readBefore(table) || !c.happened(e, c.Current(table) != nil, &c.absent) {
+		if c.reader.readBefore(table) || !c.trackExistence(e, c.Current(table) != nil, &c.absent) {
 			continue
 		}
 		happened = append(happened, e)
@@ -92,9 +92,9 @@ func (r *Reader) reportSchemaChange(effects []ddl.Effect) {
 	})
 }
 
-// happened reports whether a conditional effect, such as that of CREATE TABLE IF NOT EXISTS, took place. It also
+// trackExistence reports whether a conditional effect, such as that of CREATE TABLE IF NOT EXISTS, took place. It also
 // updates absent, the tables that are known not to exist. exists means that the effect's table is known to exist.
-func (c *columnTracker) happened(e ddl.Effect, exists bool, absent *tableSet) bool {
+func (c *columnTracker) trackExistence(e ddl.Effect, exists bool, absent *tableSet) bool {
 	key := c.key(TableName(e.Table))
 	if e.Condition == ddl.UnlessExists && exists || e.Condition == ddl.IfAbsent && !(*absent)[key] {
 		return false

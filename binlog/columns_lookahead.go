@@ -105,7 +105,7 @@ func (a *ddlScan) note(g gtid.GTID, effects []ddl.Effect) {
 	for _, e := range effects {
 		name, from := a.owner.key(TableName(e.Table)), a.owner.key(TableName(e.From))
 		h, exists := a.heirs[name]
-		if !a.owner.happened(e, exists, &a.absent) {
+		if !a.owner.trackExistence(e, exists, &a.absent) {
 			continue
 		}
 		switch {

@@ -71,14 +71,14 @@ func (r *Reader) connect(ctx context.Context) error {
 
 		err = classify(err, l.At(), l.User)
 		r.describeUnread(err)
-		r.setStatus(func(s *Status) { s.failed(err) })
+		r.setStatus(func(s *Status) { s.noteFailure(err) })
 		if errors.Is(err, ErrFenced) {
 			return err
 		}
 
 		// A wrong password is permanent only before the first connect. Later it is more likely that a secret is being
 		// rotated.
-		permanent := isPermanent(err) || !r.retry.everConnected && isLastingConnectError(err)
+		permanent := isPermanent(err) || !r.retry.everConnected && isPermanentConnectError(err)
 		if err := r.retry.rotation.Failed(err, permanent); err != nil {
 			if e, ok := errors.AsType[*SourceError](err); !ok || !e.Unconfirmed {
 				r.retry.startOver()
@@ -202,12 +202,12 @@ func (r *Reader) acceptServer(ctx context.Context, c *Conn) (*Server, *monitor, 
 	if refusal := r.retry.refusedBy(s.Address); refusal != nil {
 		return nil, nil, r.explainRefusal(ctx, c, refusal)
 	}
-	if err := r.retry.passOver(s, report); err != nil {
+	if err := r.retry.deferIfUnhealthy(s, report); err != nil {
 		return nil, nil, err
 	}
 
 	// The server is accepted. The position has not changed up to here, because another server might have needed no change.
-	r.passUnlogged(s)
+	r.reportDeferredLoss(s)
 	r.applyPositionChange(s, change)
 	r.recordPositionTime(ctx, c, s)
 	if f, ok := r.flavor.(*mariaDBFlavor); ok {
@@ -217,12 +217,12 @@ func (r *Reader) acceptServer(ctx context.Context, c *Conn) (*Server, *monitor, 
 
 	// Clients do not normally write to a replica, so its own GTIDs count as errant until one of them has outbox rows. On a
 	// Galera node that shares its GTIDs, s.UUID likewise has only the node's local writes.
-	if report.Replica() && !s.numbersAlone() || s.mariaDB.SharesGTIDs {
+	if report.Replica() && !s.hasLocalGTIDs() || s.mariaDB.SharesGTIDs {
 		mayHaveRows := r.gtids.seen
 		if r.gtids.location == (Place{}) { // nothing has been read yet
 			mayHaveRows = new(gtid.Set)
 		}
-		r.servers.readingReplica(s.UUID, mayHaveRows)
+		r.servers.markOwnAsErrant(s.UUID, mayHaveRows)
 	}
 	return s, &monitor{
 		opts: &r.opts, memory: &r.servers, rowless: &r.rowless, health: &r.health,
@@ -308,7 +308,7 @@ func (c *Conn) prepareDump(heartbeat time.Duration, replicaUUID string) error {
 type dumpState struct {
 	conn              *Conn
 	packets           *wire.Packets // nil while not connected
-	archive           *archiveDump  // set if pk reads a file; conn is then idle, and there is no monitor
+	archive           *archiveDump  // set if packets reads a file; conn is then idle, and there is no monitor
 	shown             *Server       // server, as Source returns it
 	monitor           *monitor      // nil in a scanner
 	gate              *filterGate   // nil if the server does not show its filters

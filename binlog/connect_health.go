@@ -153,7 +153,7 @@ func (h *health) inspect(c *Conn) (*Server, *servercheck.Report, error) {
 func (h *health) reject(s *Server, findings []servercheck.Finding, replica bool) error {
 	for _, f := range findings {
 		if replica && f.Rules != nil && f.Severity == servercheck.Unusable {
-			h.reader.servers.sawFilter(s.UUID, *f.Rules)
+			h.reader.servers.noteFilter(s.UUID, *f.Rules)
 		}
 	}
 	return unusable(s, findings)

@@ -125,8 +125,8 @@ func (m *serverMemory) forgottenIn(set *gtid.Set) *gtid.Set {
 	return gtid.Intersect(set, m.Forgotten)
 }
 
-// moveTo updates Forgotten for a dump of s. read is the position before the change.
-func (m *serverMemory) moveTo(s *Server, read *gtid.Set, change positionChange) {
+// updateForgotten updates Forgotten for a dump of s. read is the position before the change.
+func (m *serverMemory) updateForgotten(s *Server, read *gtid.Set, change positionChange) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.Forgotten == nil {
@@ -139,8 +139,8 @@ func (m *serverMemory) moveTo(s *Server, read *gtid.Set, change positionChange) 
 	m.Forgotten.Subtract(gtid.Minus(generatedBy(s.UUID), s.Executed)) // a rebuilt server assigns these again
 }
 
-// readingReplica notes that the replica's own transactions are errant, apart from those that may have carried rows.
-func (m *serverMemory) readingReplica(replica gtid.UUID, mayHaveRows *gtid.Set) {
+// markOwnAsErrant notes that the replica's own transactions are errant, apart from those that may have carried rows.
+func (m *serverMemory) markOwnAsErrant(replica gtid.UUID, mayHaveRows *gtid.Set) {
 	m.addErrant(gtid.Minus(generatedBy(replica), mayHaveRows))
 }
 
@@ -154,8 +154,8 @@ func (m *serverMemory) addErrant(errant *gtid.Set) {
 	m.Errant = errant
 }
 
-// sawRows notes that a transaction carried outbox rows: the application writes to the server that generated it.
-func (m *serverMemory) sawRows(g gtid.GTID) {
+// unmarkErrant notes that a transaction carried outbox rows: the application writes to the server that generated it.
+func (m *serverMemory) unmarkErrant(g gtid.GTID) {
 	if !m.Errant.Contains(g) {
 		return
 	}
@@ -164,8 +164,8 @@ func (m *serverMemory) sawRows(g gtid.GTID) {
 	m.Errant.Subtract(generatedBy(g.UUID))
 }
 
-// sawFilter notes that a server drops replicated rows of a watched table.
-func (m *serverMemory) sawFilter(server gtid.UUID, rules servercheck.Rules) {
+// noteFilter notes that a server drops replicated rows of a watched table.
+func (m *serverMemory) noteFilter(server gtid.UUID, rules servercheck.Rules) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.Filtered == nil {

@@ -88,9 +88,9 @@ func (s *retryState) startOver() {
 	}
 }
 
-// passOver returns an error if a healthier server than this one is known or may yet be found. So an unhealthy server is
+// deferIfUnhealthy returns an error if a healthier server than this one is known or may yet be found. So an unhealthy server is
 // accepted only after all servers have been tried, and only if none of the others was better.
-func (s *retryState) passOver(server *Server, report *servercheck.Report) error {
+func (s *retryState) deferIfUnhealthy(server *Server, report *servercheck.Report) error {
 	own := rank(report)
 	better := own > servercheck.Warning && !s.rotation.All()
 	for address, other := range s.fallbacks {

@@ -31,8 +31,8 @@ func lossAt(commitMicros int64, detail string) *loss.Loss {
 	return l
 }
 
-// loseStatement reports that the open transaction has a statement-format write, which the policy ignores.
-func (r *Reader) loseStatement() {
+// reportStatementLoss reports that the open transaction has a statement-format write, which the policy ignores.
+func (r *Reader) reportStatementLoss() {
 	r.reportLoss(lossAt(r.current.commitMicros, "transaction "+r.openGTID()+
 		" has a statement-format write, whose rows are not in the binlog (source.on_statement_write: ignore)"))
 }
@@ -45,9 +45,9 @@ func (r *Reader) lastCommit() time.Time {
 	return time.UnixMicro(r.gtids.location.Micros)
 }
 
-// earliestCommit returns lastCommit if the unread transactions are known to follow that commit, and otherwise zero.
+// commitLowerBound returns lastCommit if the unread transactions are known to follow that commit, and otherwise zero.
 // They need not follow it if they come from another server, or lie between transactions that were read.
-func (r *Reader) earliestCommit(unread *gtid.Set) time.Time {
+func (r *Reader) commitLowerBound(unread *gtid.Set) time.Time {
 	for g := range unread.Ranges() {
 		if !sameOrigin(g.UUID, r.gtids.location.Last.UUID) {
 			return time.Time{}
@@ -59,8 +59,8 @@ func (r *Reader) earliestCommit(unread *gtid.Set) time.Time {
 	return r.lastCommit()
 }
 
-// latestCommit returns when the oldest binlog was begun if the purged transactions precede it, and otherwise zero.
-func (c *Conn) latestCommit(ctx context.Context, s *Server, purged *gtid.Set) time.Time {
+// commitUpperBound returns when the oldest binlog was begun if the purged transactions precede it, and otherwise zero.
+func (c *Conn) commitUpperBound(ctx context.Context, s *Server, purged *gtid.Set) time.Time {
 	files, err := c.listedBinlogs(ctx)
 	if err != nil {
 		return time.Time{}
@@ -88,7 +88,7 @@ func (r *Reader) describeUnread(err error) {
 	}
 	switch {
 	case e.Missing != nil:
-		e.Unread = &loss.Loss{Reason: loss.Skipped, Detail: what(e.Missing.String()), From: r.earliestCommit(e.Missing)}
+		e.Unread = &loss.Loss{Reason: loss.Skipped, Detail: what(e.Missing.String()), From: r.commitLowerBound(e.Missing)}
 	case e.At != "":
 		e.Unread = &loss.Loss{Reason: loss.Skipped, Detail: what("the binlog at " + e.At), From: r.lastCommit()}
 	case e.GTID == "":

@@ -23,7 +23,7 @@ type flavor interface {
 	// beginTx opens a transaction at its first event.
 	beginTx(ev *wire.Event) error
 	// extraNumbers returns the numbers that the open transaction covers besides its GTID: its other bytes, or the sequence
-	// numbers that MariaDB left out before it. It is called once, at the end of a transaction with hasExtra.
+	// numbers that MariaDB left out before it. It is called once, at the end of a transaction with hasExtraNumbers.
 	extraNumbers() gtid.Range
 	// otherEvent handles a FORMAT_DESCRIPTION, PREVIOUS_GTIDS or INCIDENT.
 	otherEvent(ev *wire.Event) error

@@ -105,8 +105,8 @@ func (f *fileFlavor) take(offset uint64) gtid.Range {
 	return gtid.Range{UUID: f.next.UUID, Tag: f.next.Tag, First: first, Last: f.next.Number - 1}
 }
 
-// passTo adds the bytes before an offset, which belong to no transaction, to the position.
-func (f *fileFlavor) passTo(offset uint64) {
+// skipTo adds the bytes before an offset, which belong to no transaction, to the position.
+func (f *fileFlavor) skipTo(offset uint64) {
 	if f.file.WithOffset(offset).Number > f.next.Number {
 		f.reader.addWithoutRows(setOf(f.take(offset)))
 	}
@@ -118,7 +118,7 @@ func (f *fileFlavor) beginTx(ev *wire.Event) error {
 		return fmt.Errorf("%w: %w", wire.ErrCorrupt, err)
 	}
 	if !r.current.open {
-		f.passTo(r.dump.pos - uint64(ev.Size))
+		f.skipTo(r.dump.pos - uint64(ev.Size))
 	}
 
 	// A transaction without a GTID is named by its first byte.
@@ -129,7 +129,7 @@ func (f *fileFlavor) beginTx(ev *wire.Event) error {
 	if err := r.openTx(ev, head.GTID); err != nil {
 		return err
 	}
-	r.current.hasExtra = true
+	r.current.hasExtraNumbers = true
 	if head.Anonymous {
 		r.current.originalTime = true // no other server has this name for it
 	} else if r.gtids.seen.Contains(start) {
@@ -158,13 +158,13 @@ func (f *fileFlavor) otherEvent(ev *wire.Event) (err error) {
 	case ev.Type == event.TypePreviousGTIDs:
 		err = f.previousGTIDs(ev)
 	default:
-		f.passTo(r.dump.pos - uint64(ev.Size))
+		f.skipTo(r.dump.pos - uint64(ev.Size))
 		if !r.gtids.seen.Contains(f.next) && !r.isScanner {
 			err = r.incidentHalt(ev.Body, f.next.String(), "")
 		}
 	}
 	if err == nil {
-		f.passTo(r.dump.pos)
+		f.skipTo(r.dump.pos)
 	}
 	return err
 }

@@ -158,7 +158,7 @@ func (c *Conn) hasOffsets(ctx context.Context, s *Server, position *gtid.Set) er
 		return resetError(s, position, "that ends at "+s.binlog.end.String())
 	}
 	if newest, kept := s.binlog.numbered(uint64(origin.File)); kept {
-		if err := c.sameFile(ctx, s, position, newest); err != nil {
+		if err := c.checkSameFile(ctx, s, position, newest); err != nil {
 			return err
 		}
 	}
@@ -175,8 +175,8 @@ func (c *Conn) hasOffsets(ctx context.Context, s *Server, position *gtid.Set) er
 	return err
 }
 
-// sameFile verifies the newest file that a position has reached.
-func (c *Conn) sameFile(ctx context.Context, s *Server, position *gtid.Set, file binlogFile) error {
+// checkSameFile verifies the newest file that a position has reached.
+func (c *Conn) checkSameFile(ctx context.Context, s *Server, position *gtid.Set, file binlogFile) error {
 	created, err := c.fileCreated(ctx, s, file.name)
 	if err != nil {
 		return err

@@ -167,8 +167,8 @@ func (f *mariaDBFlavor) firstFile(ctx context.Context, c *Conn, s *Server) (stri
 	return file, before, err
 }
 
-// indexOf returns the entry of logged for a domain and server, which it adds if needed.
-func (f *mariaDBFlavor) indexOf(u gtid.UUID) int {
+// ensureEntry returns the entry of logged for a domain and server, which it adds if needed.
+func (f *mariaDBFlavor) ensureEntry(u gtid.UUID) int {
 	for i := range f.logged {
 		if f.logged[i].UUID == u {
 			return i
@@ -211,7 +211,7 @@ func (f *mariaDBFlavor) beginTx(ev *wire.Event) error {
 	g.ddl = head.DDL
 	g.originalTime = ev.ServerID == r.dump.server.id
 
-	i := f.indexOf(g.gtid.UUID)
+	i := f.ensureEntry(g.gtid.UUID)
 	if last := f.logged[i].Number; g.gtid.Number != last+1 {
 		if err := f.checkJump(last); err != nil {
 			return err
@@ -252,7 +252,7 @@ func (f *mariaDBFlavor) checkJump(last int64) error {
 	}
 
 	f.jumped = gtid.Range{UUID: id.UUID, First: below + 1, Last: id.Number - 1}
-	r.current.hasExtra = f.jumped.First <= f.jumped.Last
+	r.current.hasExtraNumbers = f.jumped.First <= f.jumped.Last
 	if r.current.resent {
 		return nil
 	}
@@ -321,7 +321,7 @@ func (f *mariaDBFlavor) beforePosition() bool {
 		}
 	}
 	for _, g := range newestByDomain(read) {
-		if i := f.indexOf(g.UUID); f.logged[i].Number < g.Number {
+		if i := f.ensureEntry(g.UUID); f.logged[i].Number < g.Number {
 			return true
 		}
 	}

@@ -27,8 +27,8 @@ func (n *galeraNode) binds(position *gtid.Set) bool {
 	return n != nil && (n.until == nil || !position.ContainsSet(n.until))
 }
 
-// numbersAlone reports whether s is a Galera node whose GTIDs mean nothing on another.
-func (s *Server) numbersAlone() bool { return s.mariaDB.Node != "" && !s.mariaDB.SharesGTIDs }
+// hasLocalGTIDs reports whether s is a Galera node whose GTIDs mean nothing on another.
+func (s *Server) hasLocalGTIDs() bool { return s.mariaDB.Node != "" && !s.mariaDB.SharesGTIDs }
 
 // sameAs reports whether two states are of one server.
 func (s *Server) sameAs(other *Server) bool {
@@ -51,7 +51,7 @@ func (m *serverMemory) tieTo(s *Server) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	switch {
-	case s.numbersAlone():
+	case s.hasLocalGTIDs():
 		m.Node = &galeraNode{ServerID: s.id, Name: s.mariaDB.Node}
 	case m.Node != nil && m.Node.until == nil:
 		m.Node = &galeraNode{ServerID: m.Node.ServerID, Name: m.Node.Name, until: s.Executed.Clone()}
@@ -85,7 +85,7 @@ func (f *mariaDBFlavor) checkNode(ctx context.Context, c *Conn, s *Server) error
 			return err
 		}
 		origin = fmt.Sprintf("Galera node %s (server_id %d)", node.Name, node.ServerID)
-	case s.numbersAlone() && place.File != "" && !s.generates(place.Server):
+	case s.hasLocalGTIDs() && place.File != "" && !s.generates(place.Server):
 		origin = "server " + place.Server.String()
 	default:
 		return nil

@@ -114,7 +114,7 @@ func newestByDomain(set *gtid.Set) map[uint32]gtid.GTID {
 // restored at 0-2-150 knows nothing of server 1, but a position's 0-1-100 precedes a transaction that both have.
 func (s *Server) withPredecessors(position *gtid.Set) *gtid.Set {
 	executed := s.Executed
-	if position.Kind() != gtid.KindMariaDB || s.numbersAlone() { // there they are another node's local transactions
+	if position.Kind() != gtid.KindMariaDB || s.hasLocalGTIDs() { // there they are another node's local transactions
 		return executed
 	}
 	shared, all := newestByDomain(gtid.Intersect(position, executed)), executed.Clone()
@@ -237,7 +237,7 @@ func (f *mariaDBFlavor) followsUnlogged(id gtid.GTID, previous int64) bool {
 			if newest == 0 || d.file.contents == nil || d.file.contents.sequenceJumps < 2 {
 				return true
 			}
-			f.reader.loseFiltered(d)
+			f.reader.reportFiltered(d)
 			return false
 		}
 	}

@@ -43,7 +43,7 @@ func (f mysqlFlavor) startDump(ctx context.Context, c *Conn, s *Server) (err err
 	if r.gtids.unreadFile, err = r.firstUnreadFile(ctx, c, s); err != nil {
 		return err
 	}
-	anonymous, err := r.passedAnonymous(ctx, c, s)
+	anonymous, err := r.skippedAnonymous(ctx, c, s)
 	if err != nil {
 		return err
 	}

@@ -29,7 +29,7 @@ func TestStatusGolden(t *testing.T) {
 			dir, function string
 		}{
 			{binlog.ReasonStatementWrite, "binlog", "checkStatement"},
-			{binlog.ReasonUnsent, "binlog", "unsent"},
+			{binlog.ReasonUnsent, "binlog", "checkAllSent"},
 			{binlog.ReasonPositionKind, "binlog", "checkKind"},
 			{binlog.ReasonOtherServer, "binlog", "hasOffsets"},
 			{binlog.ReasonGTIDOrder, "binlog", "checkJump"},

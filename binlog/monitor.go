@@ -285,7 +285,7 @@ func (m *monitor) shareCheck(began time.Time, s *Server) {
 		m.withdrawCheck()
 		return
 	}
-	passedChecks.Store(m.checkKey(), &passedCheck{began: began, server: s.withOwnSets()})
+	passedChecks.Store(m.checkKey(), &passedCheck{began: began, server: s.cloneSets()})
 }
 
 func (m *monitor) withdrawCheck() { passedChecks.Delete(m.checkKey()) }
@@ -305,13 +305,13 @@ func (m *monitor) borrowCheck() bool {
 
 	if passed.began.After(m.stateAt) { // an older state would look like a reset of the binlog
 		m.stateAt = passed.began
-		m.newState.Store(passed.server.withOwnSets())
+		m.newState.Store(passed.server.cloneSets())
 	}
 	return true
 }
 
-// withOwnSets returns a copy for another goroutine.
-func (s *Server) withOwnSets() *Server {
+// cloneSets returns a copy for another goroutine.
+func (s *Server) cloneSets() *Server {
 	c := *s
 	c.Executed = s.Executed.Clone()
 	c.Purged = s.Purged.Clone()

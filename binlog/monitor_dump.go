@@ -135,13 +135,13 @@ func (r *Reader) reviewDump() {
 	}
 }
 
-// unsent returns a halt if the server has left out transactions that it had executed at the connect. It is called at
+// checkAllSent returns a halt if the server has left out transactions that it had executed at the connect. It is called at
 // each heartbeat. Two heartbeats at the same coordinates mean that the server has nothing more to send, so a
 // transaction that has not arrived by then will never come.
 //
 // MySQL chooses a dump's first file by PREVIOUS_GTIDS, which can leave out the last transactions of the file before if
 // the binlog rotated during XA PREPARE or XA COMMIT (8.0.33 and 9.7.4).
-func (r *Reader) unsent() error {
+func (r *Reader) checkAllSent() error {
 	before := r.dump.lastHeartbeat
 	r.dump.lastHeartbeat = Place{Server: r.dump.server.UUID, File: r.dump.file, Position: r.dump.pos}
 	if r.dump.lastHeartbeat != before || r.gtids.target == nil {

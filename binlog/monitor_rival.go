@@ -34,7 +34,7 @@ type statePair struct {
 
 // shareGTIDs reports whether a transaction has the same position on both servers.
 func (v *statePair) shareGTIDs() bool {
-	numbered := func(s *Server) bool { return s.Executed.Kind() != gtid.KindFile && !s.numbersAlone() }
+	numbered := func(s *Server) bool { return s.Executed.Kind() != gtid.KindFile && !s.hasLocalGTIDs() }
 	return numbered(v.ours) && numbered(v.theirs) && v.ours.UUID.Kind() == v.theirs.UUID.Kind()
 }
 

@@ -348,7 +348,7 @@ func (r *Reader) Next(ctx context.Context) (*Transaction, error) {
 			if r.pending.due() {
 				return r.emitPending(), nil
 			}
-			if r.retry.spool.lasts(r.opts.SpoolDir) {
+			if r.retry.spool.persists(r.opts.SpoolDir) {
 				return nil, r.retry.spool.halt
 			}
 			if err := r.connect(ctx); err != nil {
@@ -365,7 +365,7 @@ func (r *Reader) Next(ctx context.Context) (*Transaction, error) {
 		tx, err := r.readEvents()
 		if err == nil {
 			if r.servers.Errant != nil && tx.HasRows {
-				r.servers.sawRows(tx.GTID)
+				r.servers.unmarkErrant(tx.GTID)
 			}
 			return tx, nil
 		}
@@ -397,8 +397,8 @@ func isPermanent(err error) bool {
 	return errors.As(err, new(*SourceError)) || errors.Is(err, ErrFenced)
 }
 
-// isLastingConnectError reports whether a login failed for a reason that does not pass, such as a wrong password.
-func isLastingConnectError(err error) bool {
+// isPermanentConnectError reports whether a login failed for a reason that does not pass, such as a wrong password.
+func isPermanentConnectError(err error) bool {
 	c, ok := errors.AsType[*ConnectError](err)
 	return ok && c.Lasting()
 }
@@ -481,8 +481,8 @@ func (r *Reader) clearFailures() {
 	r.setStatus(func(s *Status) { s.LastError, s.FailingSince = nil, time.Time{} })
 }
 
-// failed notes why a connection ended or could not be made.
-func (s *Status) failed(err error) {
+// noteFailure notes why a connection ended or could not be made.
+func (s *Status) noteFailure(err error) {
 	s.LastError = err
 	if err != nil && s.FailingSince.IsZero() {
 		s.FailingSince = time.Now()
@@ -524,7 +524,7 @@ func (r *Reader) disconnect(err error) {
 		s.Connected, s.Searching = false, false
 		s.Stale, s.Idle = "", false
 		s.Since = time.Now()
-		s.failed(err)
+		s.noteFailure(err)
 	})
 	if err != nil {
 		r.log.Warn("source connection lost", "err", err)

@@ -87,9 +87,9 @@ func (c *Conn) CanResume(ctx context.Context, s *Server, o Options) error {
 	var unverified *loss.Loss
 	if change.readsArchive {
 		r.applyPositionChange(s, change)
-		unverified, err = c.readsThroughArchive(ctx, s, r.gtids.seen, o.Place)
+		unverified, err = c.dryRunArchive(ctx, s, r.gtids.seen, o.Place)
 	} else {
-		unverified, err = r.passedAnonymous(ctx, c, s)
+		unverified, err = r.skippedAnonymous(ctx, c, s)
 	}
 	if unverified != nil && o.Lost != nil {
 		o.Lost(*unverified)
@@ -107,7 +107,7 @@ func (c *Conn) LostHistory(ctx context.Context, s *Server, o Options) (*loss.Los
 	r, change, err := c.tryPosition(ctx, s, o)
 	if err == nil && change.readsArchive {
 		r.applyPositionChange(s, change)
-		_, err = c.readsThroughArchive(ctx, s, r.gtids.seen, o.Place)
+		_, err = c.dryRunArchive(ctx, s, r.gtids.seen, o.Place)
 	}
 
 	// A halt's Unread is the possible loss of skipping that halt. Among the halts with ReasonPurged, only a gap has
@@ -251,7 +251,7 @@ func (r *Reader) comparePosition(
 	r.metrics.gap.Set(float64(purged.Missing.Count()))
 	r.explainIfCopiedServer(purged, s, report)
 	purged.Unread.From = r.gapStartTime(ctx, c, s, purged.Missing)
-	purged.Unread.To = c.latestCommit(ctx, s, purged.Missing)
+	purged.Unread.To = c.commitUpperBound(ctx, s, purged.Missing)
 	switch {
 	case !r.opts.SkipGap:
 		// Own is set if the checkpoint is stored in a MySQL table. The transaction that saves a checkpoint always comes after
@@ -435,9 +435,9 @@ func mayReuseGTIDs(s *Server, report *servercheck.Report, set *gtid.Set) bool {
 
 // applyPositionChange adjusts the position as comparePosition has decided, and reports the possible losses.
 func (r *Reader) applyPositionChange(s *Server, change positionChange) {
-	// Remember which errant transactions leave the position, so that a later connect can restore them. moveTo needs the
-	// position from before the change.
-	r.servers.moveTo(s, r.gtids.seen, change)
+	// Remember which errant transactions leave the position, so that a later connect can restore them. updateForgotten needs
+	// the position from before the change.
+	r.servers.updateForgotten(s, r.gtids.seen, change)
 	if change.resetLoss != nil {
 		// Report the possible loss, and forget the file, the offset and the sample of the old binlog.
 		r.continueAfterReset(change.resetLoss)

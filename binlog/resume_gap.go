@@ -208,19 +208,19 @@ func (c *Conn) explainRemovedFiles(ctx context.Context, err error) error {
 		return err
 	}
 
-	// kept is the first file that is still on the disk. It is 0 if no file was removed, and -1 if no such file is listed.
+	// firstOnDisk is the first file that is still on the disk. It is 0 if no file was removed, and -1 if no such file is listed.
 	files, _ := c.binlogs(ctx)
-	kept := slices.IndexFunc(files, func(f binlogFile) bool { return f.size > 0 })
-	if kept <= 0 {
+	firstOnDisk := slices.IndexFunc(files, func(f binlogFile) bool { return f.size > 0 })
+	if firstOnDisk <= 0 {
 		return err
 	}
 
 	return &SourceError{
 		Reason: ReasonPurged, Retry: true,
 		Detail: fmt.Sprintf("the server at %s lists binlogs before %s, but cannot open them",
-			c.login().At(), files[kept].name),
+			c.login().At(), files[firstOnDisk].name),
 		Hint: "put the binlog files back; if they were deleted, or copied to source.binlog_dir, run PURGE BINARY LOGS TO " +
-			quoteFileName(files[kept].name) +
+			quoteFileName(files[firstOnDisk].name) +
 			" on that server, after which the relay either continues or reports which transactions are missing",
 	}
 }
@@ -381,7 +381,7 @@ func (r *Reader) skipResentEvent(ev *wire.Event) error {
 // every connection might fail right after the same resent transaction.
 func (r *Reader) endResentTx() {
 	// Make sure that the position has the whole transaction, because a skip by an operator adds only its GTID.
-	if g := &r.current; g.hasExtra {
+	if g := &r.current; g.hasExtraNumbers {
 		r.addWithoutRows(setOf(single(g.gtid), r.flavor.extraNumbers()))
 	} else if !r.gtids.seen.Contains(g.gtid) {
 		r.addWithoutRows(setOf(single(g.gtid)))

@@ -72,7 +72,7 @@ func FirstPosition(ctx context.Context, o StartOptions) (*gtid.Set, error) {
 		if errors.As(err, new(*startError)) {
 			return nil, err
 		}
-		permanent := isPermanent(err) || isLastingConnectError(err)
+		permanent := isPermanent(err) || isPermanentConnectError(err)
 		if !permanent {
 			choice.undecided++
 		}
@@ -196,7 +196,7 @@ func (f *startFinder) serversFor(
 func (f *startFinder) earliest(ctx context.Context, c *Conn, s *Server) (_ *gtid.Set, err error) {
 	var start *fileHead
 	if f.opts.AfterHoles {
-		start, err = c.archiveStartAt(ctx, s, time.Time{})
+		start, err = c.archiveHeadBefore(ctx, s, time.Time{})
 	} else {
 		start, err = c.archiveEarliest(ctx, s)
 	}
@@ -257,7 +257,7 @@ func (c *Conn) CanStart(ctx context.Context, s *Server, position *gtid.Set) erro
 		return halt.advise(problem.Hint(textArchive), orSnapshot)
 	}
 
-	_, err := c.readsThroughArchive(ctx, s, position, Place{})
+	_, err := c.dryRunArchive(ctx, s, position, Place{})
 	hole, ok := errors.AsType[*SourceError](err)
 	if !ok {
 		return err

@@ -101,9 +101,9 @@ func (r *Reader) noteGTIDsOff(s *Server, err error) {
 	}
 }
 
-// passedAnonymous returns the possible loss of continuing on a server that had GTIDs off after the last transaction
+// skippedAnonymous returns the possible loss of continuing on a server that had GTIDs off after the last transaction
 // that was read, as a restored one may have, or nil.
-func (r *Reader) passedAnonymous(ctx context.Context, c *Conn, s *Server) (*loss.Loss, error) {
+func (r *Reader) skippedAnonymous(ctx context.Context, c *Conn, s *Server) (*loss.Loss, error) {
 	place := r.gtids.location
 	if place.Micros == 0 || r.isScanner || c.positionKind(s) != gtid.KindMySQL {
 		return nil, nil
@@ -133,7 +133,7 @@ func (r *Reader) passedAnonymous(ctx context.Context, c *Conn, s *Server) (*loss
 	return anonymousLoss(s, read), nil
 }
 
-// archivedAnonymous is passedAnonymous for the archived files after the last purged GTID, which no Reader opens.
+// archivedAnonymous is skippedAnonymous for the archived files after the last purged GTID, which no Reader opens.
 func (c *Conn) archivedAnonymous(ctx context.Context, s *Server, place Place) (*loss.Loss, error) {
 	if place.Micros == 0 || c.positionKind(s) != gtid.KindMySQL || !s.Purged.Contains(place.Last) {
 		return nil, nil

@@ -51,7 +51,7 @@ func (c *Conn) addPredecessors(ctx context.Context, s *Server, position *gtid.Se
 	}
 
 	// Outside gtid_strict_mode, the numbers need not follow the order of the binlog. So the file of id is read up to id.
-	file, kept, err := c.newestFileWhere(ctx, func(file string) (bool, error) {
+	file, found, err := c.newestFileWhere(ctx, func(file string) (bool, error) {
 		before, err := c.previousGTIDs(ctx, file)
 		return err == nil && !before.Contains(id), err
 	})
@@ -65,7 +65,7 @@ func (c *Conn) addPredecessors(ctx context.Context, s *Server, position *gtid.Se
 
 	// The scan counts everything that is purged as read, so a higher number precedes id only if the binlog shows that.
 	for g := range gtid.Intersect(before, unnamed).Ranges() {
-		if g.Last < id.Number || kept && !s.Purged.Contains(gtid.GTID{UUID: g.UUID, Number: g.Last}) {
+		if g.Last < id.Number || found && !s.Purged.Contains(gtid.GTID{UUID: g.UUID, Number: g.Last}) {
 			position.AddRange(g)
 		}
 	}
@@ -184,7 +184,7 @@ func (c *Conn) headReaching(ctx context.Context, s *Server, t time.Time) (*fileH
 // is none, it returns that of the oldest.
 func (c *Conn) headBefore(ctx context.Context, s *Server, t time.Time) (*fileHead, error) {
 	created := map[string]uint32{}
-	file, kept, err := c.newestFileWhere(ctx, func(file string) (_ bool, err error) {
+	file, found, err := c.newestFileWhere(ctx, func(file string) (_ bool, err error) {
 		created[file], err = c.fileCreated(ctx, s, file)
 		return int64(created[file]) < t.Unix(), err
 	})
@@ -195,8 +195,8 @@ func (c *Conn) headBefore(ctx context.Context, s *Server, t time.Time) (*fileHea
 	// If all of the server's files are too new, the archive may have an older one. A position of file offsets always has
 	// purged bytes, because its numbers begin before binlog.000001, so there the file's number decides.
 	purged := !s.Purged.IsEmpty() && (s.Purged.Kind() != gtid.KindFile || binlogNumber(file) > 1)
-	if !kept && purged {
-		if head, err := c.archiveStartAt(ctx, s, t); head != nil || err != nil {
+	if !found && purged {
+		if head, err := c.archiveHeadBefore(ctx, s, t); head != nil || err != nil {
 			return head, err
 		}
 	}
@@ -206,7 +206,7 @@ func (c *Conn) headBefore(ctx context.Context, s *Server, t time.Time) (*fileHea
 		return nil, err
 	}
 	position.AddSet(s.Purged)
-	head := &fileHead{position: position, created: created[file], first: !kept && !purged}
+	head := &fileHead{position: position, created: created[file], first: !found && !purged}
 	head.anonymousUntil, err = c.anonymousUntil(ctx, s, position)
 	return head, err
 }
@@ -219,7 +219,7 @@ func (c *Conn) OldestBinlogTime(ctx context.Context, s *Server) (time.Time, erro
 	if err != nil {
 		return time.Time{}, err
 	}
-	if start, _ := c.archiveStartAt(ctx, s, time.Time{}); start != nil { // whatever needs the files reports an error
+	if start, _ := c.archiveHeadBefore(ctx, s, time.Time{}); start != nil { // whatever needs the files reports an error
 		return backup.completeAfter(start), nil
 	}
 	files, err := c.listedBinlogs(ctx)
@@ -320,11 +320,11 @@ func (c *Conn) PositionBefore(ctx context.Context, s *Server, t time.Time) (*gti
 
 	// If even the oldest file was begun at t or later, the server has logged all its transactions since t, whatever their
 	// commit times say. The rewind then starts at the head of that file.
-	oldest, kept, err := c.newestFileWhere(ctx, func(file string) (bool, error) {
+	oldest, found, err := c.newestFileWhere(ctx, func(file string) (bool, error) {
 		created, err := c.fileCreated(ctx, s, file)
 		return int64(created) < t.Unix(), err
 	})
-	if err != nil || kept {
+	if err != nil || found {
 		return position, err
 	}
 	return c.scanFrom(ctx, s, oldest, func(scanPoint) bool { return true })

@@ -228,7 +228,7 @@ func (r *Reader) handleHeartbeat(ev *wire.Event) (*Transaction, error) {
 	}
 
 	before := r.dump.lastHeartbeat
-	if err := r.unsent(); err != nil {
+	if err := r.checkAllSent(); err != nil {
 		return nil, err
 	}
 
@@ -264,7 +264,7 @@ func (r *Reader) commit(rows *rowbuf.Log) *Transaction {
 	g := &r.current
 	r.gtids.seen.Add(g.gtid)
 	r.pending.add(single(g.gtid))
-	if g.hasExtra {
+	if g.hasExtraNumbers {
 		r.pending.add(r.addExtraNumbers())
 	}
 	if g.updates != nil {

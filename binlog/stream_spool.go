@@ -47,8 +47,8 @@ func (r *Reader) noteSpoolFailure(err error) {
 	}
 }
 
-// lasts reports whether a retry would most likely fail again.
-func (f *spoolFailure) lasts(dir string) bool {
+// persists reports whether a retry would most likely fail again.
+func (f *spoolFailure) persists(dir string) bool {
 	return f != nil && time.Since(f.at) < spoolRetryInterval && spoolRoom(dir) < f.room+rowbuf.SpoolChunk
 }
 

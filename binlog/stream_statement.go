@@ -299,7 +299,7 @@ func (r *Reader) ignoreStatement(target TableName) {
 		return
 	}
 	r.tableChecks.lastIgnored = this
-	r.loseStatement()
+	r.reportStatementLoss()
 	table := "unknown"
 	if target.Name != "" {
 		table = target.String()

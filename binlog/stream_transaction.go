@@ -19,7 +19,7 @@ type currentTx struct {
 	resent                bool          // it was read before or changes nothing, so its events are skipped
 	begun                 bool          // BEGIN or XA START was seen
 	ddl                   bool          // MariaDB flags it as DDL; with begun it is a CREATE TABLE ... SELECT
-	hasExtra              bool          // it adds more than its GTID to the position; see flavor.extraNumbers
+	hasExtraNumbers       bool          // it adds more than its GTID to the position; see flavor.extraNumbers
 	wroteOwn, wroteOthers bool          // it wrote to Options.Own; it wrote to another or an unknown table
 	changedNonOutbox      bool          // it changed a table that is not an outbox table; see Transaction.Alone
 	triggers              bool          // MariaDB says that a table of the latest statement has triggers
@@ -58,7 +58,7 @@ func commitTimeOf(h *event.GTID, headerSeconds uint32) int64 {
 func (g *currentTx) drop() {
 	g.rows.Reset()
 	g.updates = nil
-	g.open, g.resent, g.begun, g.ddl, g.hasExtra = false, false, false, false, false
+	g.open, g.resent, g.begun, g.ddl, g.hasExtraNumbers = false, false, false, false, false
 	g.wroteOwn, g.wroteOthers, g.changedNonOutbox = false, false, false
 	g.endStatement()
 }

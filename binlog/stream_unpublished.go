@@ -158,19 +158,19 @@ func (r *Reader) noteUnlogged(err error) {
 	}
 	r.retry.unlogged[e.unlogged.server] = e.unlogged
 	if e.unlogged.here {
-		r.loseUnlogged(e.unlogged)
+		r.reportUnlogged(e.unlogged)
 	}
 }
 
-// passUnlogged is called when s has been accepted. It reports the possible loss that noteUnlogged has put off, if any.
-func (r *Reader) passUnlogged(s *Server) {
+// reportDeferredLoss is called when s has been accepted. It reports the possible loss that noteUnlogged has put off, if any.
+func (r *Reader) reportDeferredLoss(s *Server) {
 	if u := r.retry.unlogged[s.UUID]; u != nil && !u.here {
-		r.loseUnlogged(u)
+		r.reportUnlogged(u)
 	}
 	clear(r.retry.unlogged)
 }
 
-func (r *Reader) loseUnlogged(u *unloggedRows) {
+func (r *Reader) reportUnlogged(u *unloggedRows) {
 	l := &loss.Loss{Reason: loss.Unlogged, Detail: u.detail, Open: u.here}
 	if !u.filtered {
 		l.From = r.lastCommit()

@@ -93,7 +93,7 @@ func (r *Reader) handleXAPrepare(body []byte) (*Transaction, error) {
 		}
 		b.rows, g.rows = g.rows, r.buf.newLog()
 	}
-	if g.hasExtra {
+	if g.hasExtraNumbers {
 		b.prepared = append(b.prepared, r.addExtraNumbers())
 	}
 	b.prepared = append(b.prepared, single(g.gtid))
