@@ -297,3 +297,24 @@ func (r *Reader) endArchived(err error) error {
 	r.dump.bytesAtLastWait = 0
 	return nil
 }
+
+// dryRunArchive reads Login.BinlogDir from a position until the server can continue, and returns the possible
+// loss or the error that a Reader would meet on the way.
+func (c *Conn) dryRunArchive(ctx context.Context, s *Server, from *gtid.Set, place Place) (*loss.Loss, error) {
+	o := scanOptions(c.login(), from)
+	o.Place = place
+	r, err := newScanner(o, scanTargets{})
+	if err != nil {
+		return nil, err
+	}
+	defer r.Close()
+	for !r.gtids.seen.ContainsSet(s.Purged) {
+		if _, err := r.Next(ctx); err != nil {
+			return nil, fmt.Errorf("reading source.binlog_dir: %w", err)
+		}
+	}
+	if unverified := r.archive.unverifiedLossBefore(r.gtids.seen); unverified != nil {
+		return unverified, nil
+	}
+	return c.archivedAnonymous(ctx, s, r.gtids.location)
+}

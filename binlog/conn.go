@@ -13,6 +13,9 @@ import (
 	"outbox-relay/internal/mysql/sqlname"
 )
 
+// queryTimeout bounds one small statement.
+const queryTimeout = mysqlconn.DefaultTimeout
+
 // Conn is an authenticated MySQL connection that can also examine the server's binlog. It is not safe for concurrent
 // use.
 type Conn mysqlconn.Conn

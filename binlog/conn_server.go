@@ -4,8 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"regexp"
 	"slices"
+	"sort"
+	"strconv"
 	"strings"
 	"time"
 
@@ -251,4 +254,152 @@ func (c *Conn) Kept(ctx context.Context, l Login, file string, pos uint64) (Kept
 	}
 	k.Retention = retention.Age
 	return k, nil
+}
+
+// binlogFile is one of a server's binlogs.
+type binlogFile struct {
+	name string
+	size int64 // bytes
+}
+
+// binlogs returns the server's binlog files, oldest first. It needs REPLICATION CLIENT.
+func (c *Conn) binlogs(ctx context.Context) ([]binlogFile, error) {
+	rows, err := c.Rows(ctx, lookupTimeout, "SHOW BINARY LOGS")
+	if err != nil {
+		return nil, fmt.Errorf("listing the binlog files: %w", err)
+	}
+
+	files := []binlogFile{}
+	for _, row := range rows {
+		size, err := strconv.ParseInt(row[1], 10, 64)
+		if err != nil {
+			return nil, fmt.Errorf("size of binlog %s: %w", row[0], err)
+		}
+		files = append(files, binlogFile{row[0], size})
+	}
+	return files, nil
+}
+
+// listedBinlogs is like binlogs, but fails on an empty list and explains a missing privilege.
+func (c *Conn) listedBinlogs(ctx context.Context) ([]binlogFile, error) {
+	files, err := c.binlogs(ctx)
+	if err == nil && len(files) == 0 {
+		err = errNoBinlog
+	}
+	return files, c.explainDenial(err)
+}
+
+// explainDenial turns a refusal to show the binlogs into a *SourceError.
+func (c *Conn) explainDenial(err error) error {
+	if !mysqlconn.HasCode(err, codeNoPrivilege) {
+		return err
+	}
+	denied := &SourceError{
+		Reason: ReasonPrivilege, Retry: true,
+		Detail: fmt.Sprintf("user %q may not list the binlogs of the server at %s", c.login().User, c.login().At()),
+	}
+	return denied.advise(grantSteps("REPLICATION CLIENT", c.login().User))
+}
+
+// fileAfter returns the name of the binlog that follows file, or "" if there is none. If the files cannot be listed,
+// for example without REPLICATION CLIENT, it guesses the name by adding 1 to the file's number.
+func (c *Conn) fileAfter(ctx context.Context, file string) string {
+	files, err := c.binlogs(ctx)
+	if err != nil {
+		return fmt.Sprintf("%s%06d", file[:strings.LastIndexByte(file, '.')+1], binlogNumber(file)+1)
+	}
+
+	for i, f := range files {
+		if f.name == file && i+1 < len(files) {
+			return files[i+1].name
+		}
+	}
+	return ""
+}
+
+// binlogNumber returns the number in a binlog file's name, which orders the files.
+func binlogNumber(file string) uint64 {
+	n, _ := strconv.ParseUint(file[strings.LastIndexByte(file, '.')+1:], 10, 64)
+	return n
+}
+
+// quoteFileName returns a file name as an SQL string literal.
+func quoteFileName(file string) string { return "'" + strings.ReplaceAll(file, "'", "''") + "'" }
+
+// eventsPerQuery is the page size of SHOW BINLOG EVENTS. It is small because each event may hold a statement.
+const eventsPerQuery = 20
+
+// These are the indexes of columns of SHOW BINLOG EVENTS. eventEnd is the offset of the next event.
+const eventOffset, eventType, eventEnd, eventInfo = 1, 2, 4, 5
+
+// events yields the events of a file from an offset, as rows of SHOW BINLOG EVENTS. The sequence ends after an error.
+func (c *Conn) events(ctx context.Context, file string, from uint64) iter.Seq2[[]string, error] {
+	return func(yield func([]string, error) bool) {
+		for pos := strconv.FormatUint(max(from, wire.FileStart), 10); ; {
+			query := fmt.Sprintf("SHOW BINLOG EVENTS IN %s FROM %s LIMIT %d", quoteFileName(file), pos, eventsPerQuery)
+			rows, err := c.Rows(ctx, lookupTimeout, mysqlsession.Unlimited(c.GetServerVersion(), query))
+			if err != nil {
+				yield(nil, fmt.Errorf("reading the binlog after %s:%s: %w", file, pos, err))
+				return
+			}
+
+			for _, e := range rows {
+				pos = e[eventEnd]
+				if !yield(e, nil) {
+					return
+				}
+			}
+			if len(rows) < eventsPerQuery {
+				return
+			}
+		}
+	}
+}
+
+// previousGTIDs returns the transactions that the header of a file lists as preceding the file. MySQL lists them in a
+// Previous_gtids event, and MariaDB in a Gtid_list event. Without such an event, the set is empty.
+func (c *Conn) previousGTIDs(ctx context.Context, file string) (*gtid.Set, error) {
+	rows, err := c.Rows(ctx, lookupTimeout, "SHOW BINLOG EVENTS IN "+quoteFileName(file)+" LIMIT 3")
+	if err != nil {
+		return nil, fmt.Errorf("reading the start of %s: %w", file, err)
+	}
+
+	for _, e := range rows {
+		switch e[eventType] {
+		case "Previous_gtids":
+			return gtid.ParseSet(e[eventInfo])
+		case "Gtid_list":
+			return parseMariaDBState(e[eventInfo])
+		}
+	}
+	return new(gtid.Set), nil
+}
+
+// positionBefore returns the position at the start of a file.
+func (c *Conn) positionBefore(ctx context.Context, kind gtid.Kind, file string) (*gtid.Set, error) {
+	if kind != gtid.KindFile {
+		return c.previousGTIDs(ctx, file)
+	}
+	at, err := offsetOf(file, wire.FileStart)
+	if err != nil {
+		return nil, err
+	}
+	return wire.BytesBefore(at), nil
+}
+
+// newestFileWhere returns the newest binlog file for which early is true, by a binary search. early must be true up to
+// some file, and false after it. If early is true for no file, the result is the oldest, which was then examined last.
+func (c *Conn) newestFileWhere(ctx context.Context, early func(string) (bool, error)) (_ string, found bool, _ error) {
+	files, err := c.listedBinlogs(ctx)
+	if err != nil {
+		return "", false, err
+	}
+	n := sort.Search(len(files), func(i int) bool {
+		ok := false
+		if err == nil {
+			ok, err = early(files[i].name)
+		}
+		return !ok
+	})
+	return files[max(n-1, 0)].name, n > 0, err
 }

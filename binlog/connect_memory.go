@@ -201,3 +201,18 @@ func (m *serverMemory) filteredEarlier(s *Server, read *gtid.Set) *gtid.Set {
 func generatedBy(server gtid.UUID) *gtid.Set {
 	return setOf(gtid.Range{UUID: server, First: 1, Last: math.MaxInt64 - 1})
 }
+
+// ServersAfterMove returns what still holds of Reader.Servers after an operator has set another position.
+// s is the server that the position was checked on, or nil.
+func ServersAfterMove(stored json.RawMessage, s *Server, position *gtid.Set) json.RawMessage {
+	var facts serverFacts
+	if len(stored) > 0 && json.Unmarshal(stored, &facts) != nil {
+		return stored
+	}
+	facts.Node, facts.Timed, facts.Replicated, facts.Rowless = nil, nil, nil, nil
+	if s != nil && s.Executed.ContainsSet(position) {
+		facts.Timed = s.newPositionTime(position)
+	}
+	moved, _ := facts.encode() // it has just been decoded
+	return moved
+}

@@ -10,7 +10,6 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/binlog/internal/wire"
-	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/servercheck"
 	"outbox-relay/internal/problem"
 )
@@ -90,27 +89,6 @@ func (c *Conn) readBinlogState(ctx context.Context, s *Server) (err error) {
 	id, err := strconv.ParseUint(text, 10, 32)
 	s.binlog, s.id = b, uint32(id)
 	return err
-}
-
-// listedBinlogs is like binlogs, but fails on an empty list and explains a missing privilege.
-func (c *Conn) listedBinlogs(ctx context.Context) ([]binlogFile, error) {
-	files, err := c.binlogs(ctx)
-	if err == nil && len(files) == 0 {
-		err = errNoBinlog
-	}
-	return files, c.explainDenial(err)
-}
-
-// explainDenial turns a refusal to show the binlogs into a *SourceError.
-func (c *Conn) explainDenial(err error) error {
-	if !mysqlconn.HasCode(err, codeNoPrivilege) {
-		return err
-	}
-	denied := &SourceError{
-		Reason: ReasonPrivilege, Retry: true,
-		Detail: fmt.Sprintf("user %q may not list the binlogs of the server at %s", c.login().User, c.login().At()),
-	}
-	return denied.advise(grantSteps("REPLICATION CLIENT", c.login().User))
 }
 
 // useOffsets makes the sets of s comparable with a position of file offsets. s.binlog must be set.

@@ -2,7 +2,6 @@ package binlog
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 
 	"outbox-relay/binlog/gtid"
@@ -56,21 +55,6 @@ func (m *serverMemory) tieTo(s *Server) {
 	case m.Node != nil && m.Node.until == nil:
 		m.Node = &galeraNode{ServerID: m.Node.ServerID, Name: m.Node.Name, until: s.Executed.Clone()}
 	}
-}
-
-// ServersAfterMove returns what still holds of Reader.Servers after an operator has set another position.
-// s is the server that the position was checked on, or nil.
-func ServersAfterMove(stored json.RawMessage, s *Server, position *gtid.Set) json.RawMessage {
-	var facts serverFacts
-	if len(stored) > 0 && json.Unmarshal(stored, &facts) != nil {
-		return stored
-	}
-	facts.Node, facts.Timed, facts.Replicated, facts.Rowless = nil, nil, nil, nil
-	if s != nil && s.Executed.ContainsSet(position) {
-		facts.Timed = s.newPositionTime(position)
-	}
-	moved, _ := facts.encode() // it has just been decoded
-	return moved
 }
 
 // checkNode refuses a position whose numbers may name other transactions on s.

@@ -317,3 +317,11 @@ func (s *Server) cloneSets() *Server {
 	c.Purged = s.Purged.Clone()
 	return &c
 }
+
+// findings returns what the monitor has found besides its report.
+func (m *monitor) findings() []servercheck.Finding {
+	if f := m.rival.Load(); f != nil {
+		return append([]servercheck.Finding{*f}, m.tableFindings...)
+	}
+	return m.tableFindings
+}

@@ -254,11 +254,3 @@ func (m *monitor) search(l Login, s *Server, from *gtid.Set, done func(scanPoint
 	defer r.Close()
 	return r.scan(m.ctx, s, done)
 }
-
-// findings returns what the monitor has found besides its report.
-func (m *monitor) findings() []servercheck.Finding {
-	if f := m.rival.Load(); f != nil {
-		return append([]servercheck.Finding{*f}, m.tableFindings...)
-	}
-	return m.tableFindings
-}

@@ -4,17 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"iter"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/binlog/internal/wire"
 	"outbox-relay/internal/mysql/mysqlconn"
-	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
 )
@@ -41,9 +38,6 @@ type Place struct {
 	Last   gtid.GTID
 	Micros int64
 }
-
-// eventsPerQuery is the page size of SHOW BINLOG EVENTS. It is small because each event may hold a statement.
-const eventsPerQuery = 20
 
 // firstUnreadFile scans the binlog from the Reader's last coordinates to the first unread transaction, and returns the
 // file of that transaction. It returns "" if there is none, or if the Reader has no usable coordinates on this server.
@@ -93,33 +87,6 @@ func (r *Reader) firstUnreadFile(ctx context.Context, c *Conn, s *Server) (strin
 	return "", nil
 }
 
-// These are the indexes of columns of SHOW BINLOG EVENTS. eventEnd is the offset of the next event.
-const eventOffset, eventType, eventEnd, eventInfo = 1, 2, 4, 5
-
-// events yields the events of a file from an offset, as rows of SHOW BINLOG EVENTS. The sequence ends after an error.
-func (c *Conn) events(ctx context.Context, file string, from uint64) iter.Seq2[[]string, error] {
-	return func(yield func([]string, error) bool) {
-		for pos := strconv.FormatUint(max(from, wire.FileStart), 10); ; {
-			query := fmt.Sprintf("SHOW BINLOG EVENTS IN %s FROM %s LIMIT %d", quoteFileName(file), pos, eventsPerQuery)
-			rows, err := c.Rows(ctx, lookupTimeout, mysqlsession.Unlimited(c.GetServerVersion(), query))
-			if err != nil {
-				yield(nil, fmt.Errorf("reading the binlog after %s:%s: %w", file, pos, err))
-				return
-			}
-
-			for _, e := range rows {
-				pos = e[eventEnd]
-				if !yield(e, nil) {
-					return
-				}
-			}
-			if len(rows) < eventsPerQuery {
-				return
-			}
-		}
-	}
-}
-
 // unreadThroughFile returns all unread transactions up to the end of a file. An operator must skip all of them to get
 // past a file that the server refuses to send, because the dump avoids the file only if the Reader needs nothing from
 // it. The result is nil if there are none or they cannot be determined. They are derived from the position at the start
@@ -167,30 +134,6 @@ func (r *Reader) explainRefusal(ctx context.Context, c *Conn, refusal *SourceErr
 	return &e
 }
 
-// binlogFile is one of a server's binlogs.
-type binlogFile struct {
-	name string
-	size int64 // bytes
-}
-
-// binlogs returns the server's binlog files, oldest first. It needs REPLICATION CLIENT.
-func (c *Conn) binlogs(ctx context.Context) ([]binlogFile, error) {
-	rows, err := c.Rows(ctx, lookupTimeout, "SHOW BINARY LOGS")
-	if err != nil {
-		return nil, fmt.Errorf("listing the binlog files: %w", err)
-	}
-
-	files := []binlogFile{}
-	for _, row := range rows {
-		size, err := strconv.ParseInt(row[1], 10, 64)
-		if err != nil {
-			return nil, fmt.Errorf("size of binlog %s: %w", row[0], err)
-		}
-		files = append(files, binlogFile{row[0], size})
-	}
-	return files, nil
-}
-
 // explainRemovedFiles handles a server whose oldest binlogs were removed from the disk without PURGE BINARY LOGS. Such
 // a server still lists the files, with size 0, but cannot open them. If err can have that cause, the result is a halt
 // that explains it. Otherwise the result is err.
@@ -225,22 +168,6 @@ func (c *Conn) explainRemovedFiles(ctx context.Context, err error) error {
 	}
 }
 
-// fileAfter returns the name of the binlog that follows file, or "" if there is none. If the files cannot be listed,
-// for example without REPLICATION CLIENT, it guesses the name by adding 1 to the file's number.
-func (c *Conn) fileAfter(ctx context.Context, file string) string {
-	files, err := c.binlogs(ctx)
-	if err != nil {
-		return fmt.Sprintf("%s%06d", file[:strings.LastIndexByte(file, '.')+1], binlogNumber(file)+1)
-	}
-
-	for i, f := range files {
-		if f.name == file && i+1 < len(files) {
-			return files[i+1].name
-		}
-	}
-	return ""
-}
-
 // parseGTIDNext parses the GTID in `SET @@SESSION.GTID_NEXT= '…'`.
 func parseGTIDNext(info string) (gtid.GTID, bool) {
 	_, rest, _ := strings.Cut(info, "'")
@@ -251,9 +178,6 @@ func parseGTIDNext(info string) (gtid.GTID, bool) {
 	g, err := gtid.Parse(text)
 	return g, err == nil
 }
-
-// quoteFileName returns a file name as an SQL string literal.
-func quoteFileName(file string) string { return "'" + strings.ReplaceAll(file, "'", "''") + "'" }
 
 // errDumpSkipped ends a dump that started too late. The Reader reconnects, and the next dump starts at the file of the
 // first unread transaction.
@@ -289,12 +213,6 @@ func (r *Reader) reportUnlistedFiles(file string) {
 	r.dump.nextFile = number + 1
 }
 
-// binlogNumber returns the number in a binlog file's name, which orders the files.
-func binlogNumber(file string) uint64 {
-	n, _ := strconv.ParseUint(file[strings.LastIndexByte(file, '.')+1:], 10, 64)
-	return n
-}
-
 // positionForFile returns the GTID set with which to request a dump that starts at file or earlier. The set has the
 // transactions before the file that were read. It also has all purged transactions, because the server refuses a dump
 // that would need one of them.
@@ -307,25 +225,6 @@ func (r *Reader) positionForFile(ctx context.Context, c *Conn, s *Server, file s
 	set.Subtract(gtid.Minus(set, r.gtids.seen))
 	set.AddSet(s.Purged)
 	return set, nil
-}
-
-// previousGTIDs returns the transactions that the header of a file lists as preceding the file. MySQL lists them in a
-// Previous_gtids event, and MariaDB in a Gtid_list event. Without such an event, the set is empty.
-func (c *Conn) previousGTIDs(ctx context.Context, file string) (*gtid.Set, error) {
-	rows, err := c.Rows(ctx, lookupTimeout, "SHOW BINLOG EVENTS IN "+quoteFileName(file)+" LIMIT 3")
-	if err != nil {
-		return nil, fmt.Errorf("reading the start of %s: %w", file, err)
-	}
-
-	for _, e := range rows {
-		switch e[eventType] {
-		case "Previous_gtids":
-			return gtid.ParseSet(e[eventInfo])
-		case "Gtid_list":
-			return parseMariaDBState(e[eventInfo])
-		}
-	}
-	return new(gtid.Set), nil
 }
 
 // skipResentEvent skips an event of a transaction that the Reader has already read and has received again.

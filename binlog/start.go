@@ -274,3 +274,64 @@ func (c *Conn) CanStart(ctx context.Context, s *Server, position *gtid.Set) erro
 	}
 	return hole
 }
+
+// Resolve returns the position that an operator means by a set, and makes s.Executed and s.Purged comparable with it.
+// A file offset is verified and tied to the server. A GTID of MariaDB gains the transactions that other servers
+// generated before it in its domain, for which Resolve may read one binlog file.
+func (c *Conn) Resolve(ctx context.Context, s *Server, typed *gtid.Set) (*gtid.Set, error) {
+	if err := c.checkKind(s, typed); err != nil {
+		return nil, err
+	}
+	position := typed.Clone()
+	switch typed.Kind() {
+	case gtid.KindFile:
+		if err := c.hasOffsets(ctx, s, position); err != nil {
+			return nil, err
+		}
+		s.useOffsets()
+		return position, c.tieToBinlog(ctx, s, position)
+	case gtid.KindMariaDB:
+		for _, newest := range newestByDomain(typed) {
+			if err := c.addPredecessors(ctx, s, position, newest); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return position, nil
+}
+
+// addPredecessors adds the transactions that precede id in its MariaDB domain, for the servers that the position does
+// not name. For example, an operator types 0-2-150 after a failover from server 1 at 0-1-100. The position then needs
+// server 1's transactions too, or the Reader would take them for unread.
+func (c *Conn) addPredecessors(ctx context.Context, s *Server, position *gtid.Set, id gtid.GTID) error {
+	unnamed := new(gtid.Set)
+	for g := range s.Executed.Ranges() {
+		if domainOf(g.UUID) == domainOf(id.UUID) && gtid.Intersect(position, generatedBy(g.UUID)).IsEmpty() {
+			unnamed.AddRange(g)
+		}
+	}
+	if unnamed.IsEmpty() || !s.Executed.Contains(id) {
+		return nil
+	}
+
+	// Outside gtid_strict_mode, the numbers need not follow the order of the binlog. So the file of id is read up to id.
+	file, found, err := c.newestFileWhere(ctx, func(file string) (bool, error) {
+		before, err := c.previousGTIDs(ctx, file)
+		return err == nil && !before.Contains(id), err
+	})
+	if err != nil {
+		return err
+	}
+	before, err := c.scanFrom(ctx, s, file, func(at scanPoint) bool { return at.position.Contains(id) })
+	if err != nil {
+		return err
+	}
+
+	// The scan counts everything that is purged as read, so a higher number precedes id only if the binlog shows that.
+	for g := range gtid.Intersect(before, unnamed).Ranges() {
+		if g.Last < id.Number || found && !s.Purged.Contains(gtid.GTID{UUID: g.UUID, Number: g.Last}) {
+			position.AddRange(g)
+		}
+	}
+	return nil
+}

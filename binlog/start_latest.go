@@ -25,8 +25,6 @@ const (
 	xaPause = 50 * time.Millisecond
 	// namedBranches is how many branches a warning names.
 	namedBranches = 20
-	// queryTimeout bounds one small statement.
-	queryTimeout = mysqlconn.DefaultTimeout
 )
 
 // startFinder finds the position for FirstPosition. This file has the hardest case, which is a start at latest.

@@ -106,3 +106,37 @@ func (r scanner) scan(ctx context.Context, s *Server, done func(scanPoint) bool)
 	}
 	return nil
 }
+
+// scanFrom reads events from the start of a file until done or the end of the binlog. It returns the position after the
+// last complete transaction, without the XA branches that are prepared then.
+func (c *Conn) scanFrom(ctx context.Context, s *Server, file string, done func(scanPoint) bool) (*gtid.Set, error) {
+	position, err := c.positionBefore(ctx, c.positionKind(s), file)
+	if err != nil {
+		return nil, err
+	}
+	position.AddSet(s.Purged)
+	return c.scanAfter(ctx, s, position, done)
+}
+
+// scanAfter is scanFrom for a position.
+func (c *Conn) scanAfter(ctx context.Context, s *Server, from *gtid.Set, done func(scanPoint) bool) (*gtid.Set, error) {
+	r, err := newScanner(scanOptions(c.login(), from), scanTargets{})
+	if err != nil {
+		return nil, err
+	}
+	defer r.Close()
+	if err := r.scan(ctx, s, done); err != nil {
+		return nil, err
+	}
+
+	// A Reader would continue past an unverified archived file with a possible loss. A search cannot record one, so it
+	// fails.
+	if l := r.archive.unverifiedLossBefore(r.gtids.seen); l != nil {
+		return nil, &SourceError{
+			Reason: ReasonPurged, Retry: true, Detail: l.Detail,
+			Hint: "copy the missing files into source.binlog_dir, or use source.start: snapshot, which publishes the rows " +
+				"that are still in the tables",
+		}
+	}
+	return r.committed(), nil
+}

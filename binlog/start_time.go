@@ -4,73 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sort"
 	"time"
 
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/binlog/internal/wire"
 )
-
-// Resolve returns the position that an operator means by a set, and makes s.Executed and s.Purged comparable with it.
-// A file offset is verified and tied to the server. A GTID of MariaDB gains the transactions that other servers
-// generated before it in its domain, for which Resolve may read one binlog file.
-func (c *Conn) Resolve(ctx context.Context, s *Server, typed *gtid.Set) (*gtid.Set, error) {
-	if err := c.checkKind(s, typed); err != nil {
-		return nil, err
-	}
-	position := typed.Clone()
-	switch typed.Kind() {
-	case gtid.KindFile:
-		if err := c.hasOffsets(ctx, s, position); err != nil {
-			return nil, err
-		}
-		s.useOffsets()
-		return position, c.tieToBinlog(ctx, s, position)
-	case gtid.KindMariaDB:
-		for _, newest := range newestByDomain(typed) {
-			if err := c.addPredecessors(ctx, s, position, newest); err != nil {
-				return nil, err
-			}
-		}
-	}
-	return position, nil
-}
-
-// addPredecessors adds the transactions that precede id in its MariaDB domain, for the servers that the position does
-// not name. For example, an operator types 0-2-150 after a failover from server 1 at 0-1-100. The position then needs
-// server 1's transactions too, or the Reader would take them for unread.
-func (c *Conn) addPredecessors(ctx context.Context, s *Server, position *gtid.Set, id gtid.GTID) error {
-	unnamed := new(gtid.Set)
-	for g := range s.Executed.Ranges() {
-		if domainOf(g.UUID) == domainOf(id.UUID) && gtid.Intersect(position, generatedBy(g.UUID)).IsEmpty() {
-			unnamed.AddRange(g)
-		}
-	}
-	if unnamed.IsEmpty() || !s.Executed.Contains(id) {
-		return nil
-	}
-
-	// Outside gtid_strict_mode, the numbers need not follow the order of the binlog. So the file of id is read up to id.
-	file, found, err := c.newestFileWhere(ctx, func(file string) (bool, error) {
-		before, err := c.previousGTIDs(ctx, file)
-		return err == nil && !before.Contains(id), err
-	})
-	if err != nil {
-		return err
-	}
-	before, err := c.scanFrom(ctx, s, file, func(at scanPoint) bool { return at.position.Contains(id) })
-	if err != nil {
-		return err
-	}
-
-	// The scan counts everything that is purged as read, so a higher number precedes id only if the binlog shows that.
-	for g := range gtid.Intersect(before, unnamed).Ranges() {
-		if g.Last < id.Number || found && !s.Purged.Contains(gtid.GTID{UUID: g.UUID, Number: g.Last}) {
-			position.AddRange(g)
-		}
-	}
-	return nil
-}
 
 // PositionAt returns the position before the first transaction that committed at t or later. It usually reads up to
 // one binlog file. If that time is purged, the error is a *SourceError.
@@ -231,69 +168,6 @@ func (c *Conn) OldestBinlogTime(ctx context.Context, s *Server) (time.Time, erro
 		head.anonymousUntil, err = c.anonymousUntil(ctx, s, head.position)
 	}
 	return backup.completeAfter(head), err
-}
-
-// newestFileWhere returns the newest binlog file for which early is true, by a binary search. early must be true up to
-// some file, and false after it. If early is true for no file, the result is the oldest, which was then examined last.
-func (c *Conn) newestFileWhere(ctx context.Context, early func(string) (bool, error)) (_ string, found bool, _ error) {
-	files, err := c.listedBinlogs(ctx)
-	if err != nil {
-		return "", false, err
-	}
-	n := sort.Search(len(files), func(i int) bool {
-		ok := false
-		if err == nil {
-			ok, err = early(files[i].name)
-		}
-		return !ok
-	})
-	return files[max(n-1, 0)].name, n > 0, err
-}
-
-// positionBefore returns the position at the start of a file.
-func (c *Conn) positionBefore(ctx context.Context, kind gtid.Kind, file string) (*gtid.Set, error) {
-	if kind != gtid.KindFile {
-		return c.previousGTIDs(ctx, file)
-	}
-	at, err := offsetOf(file, wire.FileStart)
-	if err != nil {
-		return nil, err
-	}
-	return wire.BytesBefore(at), nil
-}
-
-// scanFrom reads events from the start of a file until done or the end of the binlog. It returns the position after the
-// last complete transaction, without the XA branches that are prepared then.
-func (c *Conn) scanFrom(ctx context.Context, s *Server, file string, done func(scanPoint) bool) (*gtid.Set, error) {
-	position, err := c.positionBefore(ctx, c.positionKind(s), file)
-	if err != nil {
-		return nil, err
-	}
-	position.AddSet(s.Purged)
-	return c.scanAfter(ctx, s, position, done)
-}
-
-// scanAfter is scanFrom for a position.
-func (c *Conn) scanAfter(ctx context.Context, s *Server, from *gtid.Set, done func(scanPoint) bool) (*gtid.Set, error) {
-	r, err := newScanner(scanOptions(c.login(), from), scanTargets{})
-	if err != nil {
-		return nil, err
-	}
-	defer r.Close()
-	if err := r.scan(ctx, s, done); err != nil {
-		return nil, err
-	}
-
-	// A Reader would continue past an unverified archived file with a possible loss. A search cannot record one, so it
-	// fails.
-	if l := r.archive.unverifiedLossBefore(r.gtids.seen); l != nil {
-		return nil, &SourceError{
-			Reason: ReasonPurged, Retry: true, Detail: l.Detail,
-			Hint: "copy the missing files into source.binlog_dir, or use source.start: snapshot, which publishes the rows " +
-				"that are still in the tables",
-		}
-	}
-	return r.committed(), nil
 }
 
 // rewindSlack is how long before its time a rewind starts to look at every transaction. Commit times are not ordered:

@@ -376,8 +376,6 @@ func (r *Reader) reachedTarget() bool {
 	return r.gtids.target == nil
 }
 
-var errUnfinished = errors.New("payload ends inside its transaction")
-
 // buffers is the memory and disk space that the Reader reuses from event to event.
 type buffers struct {
 	size     int        // of the connection's read buffer

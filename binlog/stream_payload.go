@@ -86,3 +86,5 @@ func (r *Reader) haltInPayload(t event.Type) error {
 func mayEndTx(ev *wire.Event) bool {
 	return ev.Big == nil && (ev.Type == event.TypeXID || ev.Type == event.TypeXAPrepare || ev.Type == event.TypeQuery)
 }
+
+var errUnfinished = errors.New("payload ends inside its transaction")

@@ -76,16 +76,6 @@ func (g *currentTx) table(id uint64) (*event.Table, bool) {
 	return nil, false
 }
 
-// branch is a prepared XA branch, whose rows are held until it ends.
-type branch struct {
-	prepared []gtid.Range // its PREPARE, which stays out of the caller's position until the end
-	micros   int64        // Unix time of the PREPARE
-	rows     *rowbuf.Log  // nil if it has none
-	updates  UpdateWatch  // likewise
-
-	changedNonOutbox bool // as in currentTx; the XA COMMIT is a transaction of its own, which shows no changes
-}
-
 // pendingResult collects the transactions that the Reader has read and Next has not yet returned.
 type pendingResult struct {
 	ranges    []gtid.Range

@@ -195,3 +195,13 @@ func (r *Reader) unknownBranch(g gtid.GTID, name event.XABranch, what string) er
 	}
 	return nil
 }
+
+// branch is a prepared XA branch, whose rows are held until it ends.
+type branch struct {
+	prepared []gtid.Range // its PREPARE, which stays out of the caller's position until the end
+	micros   int64        // Unix time of the PREPARE
+	rows     *rowbuf.Log  // nil if it has none
+	updates  UpdateWatch  // likewise
+
+	changedNonOutbox bool // as in currentTx; the XA COMMIT is a transaction of its own, which shows no changes
+}
