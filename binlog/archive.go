@@ -96,14 +96,17 @@ func (a *archive) refresh(ctx context.Context, c *Conn, s *Server, kind gtid.Kin
 	known := map[*binlogfile.File]*archivedFile{}
 	var earlier []*binlogfile.File
 	for _, f := range a.files {
-		known[f.File], earlier = f, append(earlier, f.File)
+		known[f.File] = f
+		earlier = append(earlier, f.File)
 	}
 	listed, err := binlogfile.List(ctx, c.login().BinlogDir, earlier)
 	if err != nil {
 		return err
 	}
 	a.login, a.server = c.login(), s
-	a.files, a.kind, a.purged, a.generated = nil, kind, s.Purged, generatedBy(s.UUID)
+	a.kind = kind
+	a.purged, a.generated = s.Purged, generatedBy(s.UUID)
+	a.files = nil
 	if kind == gtid.KindMySQL {
 		a.group, _ = c.Query(ctx, queryTimeout, "SELECT @@global.group_replication_group_name") // only with the plugin
 	}
@@ -122,7 +125,8 @@ func (a *archive) refresh(ctx context.Context, c *Conn, s *Server, kind gtid.Kin
 		if f.Err != nil {
 			continue
 		}
-		f.needs, f.unverifiedLoss = gtid.Intersect(f.Before, s.Purged), nil
+		f.unverifiedLoss = nil
+		f.needs = gtid.Intersect(f.Before, s.Purged)
 		f.count = f.needs.Count()
 		if f.unlogged != nil {
 			f.needs.AddSet(f.unlogged)
@@ -131,7 +135,8 @@ func (a *archive) refresh(ctx context.Context, c *Conn, s *Server, kind gtid.Kin
 		case f.MariaDB != c.mariaDB():
 			f.foreign = foreignBecause("MySQL and MariaDB cannot share one")
 		case kind == gtid.KindFile:
-			f.count, f.foreign = f.Number, a.checkName(f, origin, formerID)
+			f.count = f.Number
+			f.foreign = a.checkName(f, origin, formerID)
 		default:
 			f.foreign = checkBefore(f, s)
 		}
@@ -140,7 +145,8 @@ func (a *archive) refresh(ctx context.Context, c *Conn, s *Server, kind gtid.Kin
 	if err != nil {
 		return err
 	}
-	a.logged, a.oldest.Before, a.unarchived = logged, logged, gtid.Minus(s.Purged, logged)
+	a.logged, a.oldest.Before = logged, logged
+	a.unarchived = gtid.Minus(s.Purged, logged)
 	if kind == gtid.KindMySQL {
 		if err := a.markFilesBeforeReset(ctx); err != nil {
 			return err
@@ -192,7 +198,9 @@ func checkBefore(f *archivedFile, s *Server) error {
 	if s.deleted != nil {
 		unknown.Subtract(s.deleted)
 	}
-	if !unknown.IsEmpty() && (unknown.Equal(f.Before) || len(s.newestOwnRanges(unknown, unknown)) > 0) {
+	sharesNothing := !unknown.IsEmpty() && unknown.Equal(f.Before)
+	serverLacksItsOwn := len(s.newestOwnRanges(unknown, unknown)) > 0
+	if sharesNothing || serverLacksItsOwn {
 		return foreignBecause("it follows %s, which the server has not executed", unknown)
 	}
 	return nil
@@ -267,7 +275,12 @@ func (a *archive) successor(before *archivedFile, match func(*archivedFile) bool
 // It returns nil if only a file of another history leads to f.
 func (a *archive) backToPlace(f *archivedFile, g *gtidState, ready func(*archivedFile) bool) *archivedFile {
 	_, number := binlogfile.SplitName(g.location.File)
-	for g.hasSample() && f.Before.Contains(g.location.Last) || number != 0 && f.Number == number+1 {
+	beginsAfterPlace := func(f *archivedFile) bool {
+		listsSample := g.hasSample() && f.Before.Contains(g.location.Last)
+		hasNextNumber := number != 0 && f.Number == number+1
+		return listsSample || hasNextNumber
+	}
+	for beginsAfterPlace(f) {
 		before := a.find(func(b *archivedFile) bool { return b.unread() && follows(f.File, b.File) && ready(b) })
 		if before != nil {
 			f = before
@@ -323,8 +336,9 @@ func (a *archive) finish(f *archivedFile, end binlogfile.End) {
 
 	// The directory may hold copies of the file, which need not be read again.
 	for _, same := range a.files {
-		if same == f || same.unread() && same.ServerID == f.ServerID && same.Number == f.Number &&
-			same.Created == f.Created && same.Before.Equal(f.Before) && f.Number != 0 {
+		isCopy := same.unread() && f.Number != 0 && same.ServerID == f.ServerID && same.Number == f.Number &&
+			same.Created == f.Created && same.Before.Equal(f.Before)
+		if same == f || isCopy {
 			same.end, same.trusted = &end, f.trusted
 		}
 	}

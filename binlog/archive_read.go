@@ -51,7 +51,8 @@ func (r *Reader) startArchive(ctx context.Context, c *Conn, s *Server) (bool, er
 	if m, ok := r.flavor.(*mariaDBFlavor); ok {
 		m.atStartup, m.torn = nil, Place{}
 	}
-	r.gtids.resending, r.gtids.sample = true, Place{}
+	r.gtids.resending = true // a file is read from its head, which may lie before the position
+	r.gtids.sample = Place{} // checkCommitTime compares the sample instead
 	return true, r.openArchived(ctx, f, s)
 }
 
@@ -106,7 +107,7 @@ func (r *Reader) readArchive() (*Transaction, error) {
 		if r.columns.lookupDue && !r.current.open {
 			r.columns.lookUpDue()
 		}
-		if !r.current.open && r.pending.due() && (r.pending.count >= maxPending || !r.dump.packets.Ready()) {
+		if !r.current.open && r.shouldEmitPending() {
 			return r.emitPending(), nil
 		}
 		if tx, err := r.archivedEvent(); tx != nil || err != nil {
@@ -160,7 +161,8 @@ func (r *Reader) beginArchived(ev *wire.Event) error {
 		if !d.anonymous {
 			r.reportLoss(anonymousLoss(r.dump.server, r.lastCommit()))
 		}
-		d.skipping, d.anonymous = true, true
+		d.anonymous = true
+		d.skipping = true
 		return nil
 	}
 	d.skipping = id != (gtid.GTID{}) && !a.purged.Contains(id) && !r.current.open
@@ -196,7 +198,8 @@ func (r *Reader) reportFiltered(d *archiveDump) {
 // no GTID, so the next connect would join the server behind it.
 func (r *Reader) archivedIncident(ev *wire.Event) (*Transaction, error) {
 	a := &r.archive
-	if a.kind != gtid.KindMariaDB || r.current.open || r.isScanner || !r.gtids.seen.ContainsSet(a.purged) {
+	endsArchive := a.kind == gtid.KindMariaDB && !r.current.open && r.gtids.seen.ContainsSet(a.purged)
+	if !endsArchive || r.isScanner {
 		return r.handle(ev)
 	}
 	detail := "the server reports lost events in an incident at " + r.coordinates()

@@ -40,7 +40,11 @@ func (c *Conn) archiveBefore(ctx context.Context, s *Server) (a *archive, unread
 		if f.Err != nil {
 			unreadable = append(unreadable, f)
 		}
-		return !f.usable() || a.positionBefore(f, s).ContainsSet(archived) && !a.precedesServer(f)
+		if !f.usable() {
+			return true
+		}
+		followsAllPurged := a.positionBefore(f, s).ContainsSet(archived)
+		return followsAllPurged && !a.precedesServer(f)
 	})
 	return a, unreadable, nil
 }
@@ -59,7 +63,8 @@ func (c *Conn) archiveHeadBefore(ctx context.Context, s *Server, t time.Time) (*
 	}
 	first, err := a.oldestContiguous(ctx)
 	start := a.headOf(ctx, first, s)
-	if err == nil && !t.IsZero() && len(a.files) > 0 && (start == nil || !start.first) {
+	reachesFirstBinlog := start != nil && start.first
+	if err == nil && !t.IsZero() && len(a.files) > 0 && !reachesFirstBinlog {
 		if oldest := a.headOf(ctx, a.files[len(a.files)-1], s); oldest.first {
 			return oldest, nil // reading from it names the missing file
 		}
@@ -139,14 +144,17 @@ func (a *archive) oldestContiguous(ctx context.Context) (first *archivedFile, er
 func (a *archive) findPredecessor(ctx context.Context, next *archivedFile) (*archivedFile, error) {
 	last := map[uint32]uint64{} // the highest count of each server_id
 	for _, f := range a.files {
-		if next.File != &a.oldest && f.count >= next.count || f.count < last[f.ServerID] {
+		startsBeforeNext := next.File == &a.oldest || f.count < next.count
+		superseded := f.count < last[f.ServerID] // a.files is sorted newest first
+		if !startsBeforeNext || superseded {
 			continue
 		}
 		last[f.ServerID] = f.count
 		if err := a.ensureScanned(ctx, f); err != nil {
 			return nil, err
 		}
-		if f.contents.gtids.ContainsSet(gtid.Minus(gtid.Minus(next.needs, a.unarchived), f.needs)) {
+		between := gtid.Minus(gtid.Minus(next.needs, a.unarchived), f.needs)
+		if f.contents.gtids.ContainsSet(between) {
 			return f, nil
 		}
 	}

@@ -130,11 +130,14 @@ func (a *archive) looksLikeOwnFile(f *archivedFile) bool {
 	return f.Err == nil && f.ServerID == a.oldest.ServerID && f.Number != 0 && strings.HasSuffix(f.Base, base)
 }
 
+// ownFilesOnly and anyFile say which files nextVerifiedFile considers.
+const ownFilesOnly, anyFile = true, false
+
 // chooseNextFile returns the file to read next from the position in g, or nil if there is none. It prefers the server's
 // own files, because a replica may have filtered out rows.
 func (a *archive) chooseNextFile(ctx context.Context, g *gtidState) (*archivedFile, error) {
 	// Search only the server's own files first, and take the result if it was fully verified. Otherwise search all files.
-	switch f, err := a.nextVerifiedFile(ctx, g, true); {
+	switch f, err := a.nextVerifiedFile(ctx, g, ownFilesOnly); {
 	case err != nil, f != nil && f.unverifiedLoss == nil:
 		return f, err
 	case f != nil:
@@ -142,7 +145,7 @@ func (a *archive) chooseNextFile(ctx context.Context, g *gtidState) (*archivedFi
 		// the same file, it sets unverifiedLoss again.
 		f.unverifiedLoss = nil
 	}
-	return a.nextVerifiedFile(ctx, g, false)
+	return a.nextVerifiedFile(ctx, g, anyFile)
 }
 
 // nextVerifiedFile returns the first file proposed by a.next that is still usable after the checks, or nil. a.next

@@ -68,7 +68,8 @@ func (a *archive) markFilesBeforeReset(ctx context.Context) error {
 		} else if gtid.Intersect(start, a.generated).IsEmpty() {
 			continue
 		}
-		own, begun[f.Number] = append(own, f), max(begun[f.Number], f.Created)
+		own = append(own, f)
+		begun[f.Number] = max(begun[f.Number], f.Created)
 		if f.Number < a.oldest.Number && (last == nil || f.count >= last.count) {
 			last = f
 		}

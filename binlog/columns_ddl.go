@@ -96,7 +96,9 @@ func (r *Reader) reportSchemaChange(effects []ddl.Effect) {
 // updates absent, the tables that are known not to exist. exists means that the effect's table is known to exist.
 func (c *columnTracker) trackExistence(e ddl.Effect, exists bool, absent *tableSet) bool {
 	key := c.key(TableName(e.Table))
-	if e.Condition == ddl.UnlessExists && exists || e.Condition == ddl.IfAbsent && !(*absent)[key] {
+	preventedByTable := e.Condition == ddl.UnlessExists && exists
+	absenceUnproved := e.Condition == ddl.IfAbsent && !(*absent)[key]
+	if preventedByTable || absenceUnproved {
 		return false
 	}
 	delete(*absent, key)
@@ -186,7 +188,8 @@ func (c *columnTracker) adoptShadows() {
 
 // trimShadows forgets the least recently changed shadows, so that unwatched tables cannot fill the checkpoint.
 func (c *columnTracker) trimShadows() {
-	for limit := c.Size() - len(c.shadows) + spareShadows; len(c.shadows) > max(limit, spareShadows); {
+	watchedTables := c.Size() - len(c.shadows)
+	for len(c.shadows) > max(watchedTables, 0)+spareShadows {
 		c.Forget(c.shadows[0])
 		c.shadows = c.shadows[1:]
 	}

@@ -130,7 +130,11 @@ func (c *columnTracker) withMatching(conn *Conn, tables []TableName) ([]TableNam
 func (c *columnTracker) remember(results lookupResults) {
 	learned := 0
 	for name, result := range results {
-		if result.err == nil && (c.Current(name) == nil || c.incomplete(name) && result.layout.IsExact()) {
+		if result.err != nil {
+			continue
+		}
+		unknown := c.Current(name) == nil
+		if unknown || c.incomplete(name) && result.layout.IsExact() {
 			c.Refine(name, result.layout, fromLookup)
 			learned++
 		}

@@ -78,7 +78,8 @@ func (r *Reader) connect(ctx context.Context) error {
 
 		// A wrong password is permanent only before the first connect. Later it is more likely that a secret is being
 		// rotated.
-		permanent := isPermanent(err) || !r.retry.everConnected && isPermanentConnectError(err)
+		loginRejected := !r.retry.everConnected && isPermanentConnectError(err)
+		permanent := isPermanent(err) || loginRejected
 		if err := r.retry.rotation.Failed(err, permanent); err != nil {
 			if e, ok := errors.AsType[*SourceError](err); !ok || !e.Unconfirmed {
 				r.retry.startOver()
@@ -127,10 +128,14 @@ func (r *Reader) connectTo(ctx context.Context, l Login) error {
 				s.Warnings = problem.Lines(s.Problems)
 			})
 		}
-	} else if r.dump.packets = wire.NewPackets(c.Conn.Conn.Conn, r.buf.size, r.beforeRead); m != nil {
-		r.startMonitor(ctx, m)
+	} else {
+		r.dump.packets = wire.NewPackets(c.Conn.Conn.Conn, r.buf.size, r.beforeRead)
+		if m != nil {
+			r.startMonitor(ctx, m)
+		}
 	}
-	r.dump.bytesAtLastWait, r.dump.nextFile = 0, 0
+	r.dump.bytesAtLastWait = 0
+	r.dump.nextFile = 0
 
 	// The limit doubles with each attempt, so that a server which needs long to search its files gets there in the end.
 	r.dump.packets.Timeout = min(firstReadTimeout<<min(r.retry.failures-1, 10), maxReadTimeout)
@@ -217,7 +222,8 @@ func (r *Reader) acceptServer(ctx context.Context, c *Conn) (*Server, *monitor, 
 
 	// Clients do not normally write to a replica, so its own GTIDs count as errant until one of them has outbox rows. On a
 	// Galera node that shares its GTIDs, s.UUID likewise has only the node's local writes.
-	if report.Replica() && !s.hasLocalGTIDs() || s.mariaDB.SharesGTIDs {
+	isReplica := report.Replica() && !s.hasLocalGTIDs()
+	if isReplica || s.mariaDB.SharesGTIDs {
 		mayHaveRows := r.gtids.seen
 		if r.gtids.location == (Place{}) { // nothing has been read yet
 			mayHaveRows = new(gtid.Set)
@@ -263,7 +269,8 @@ func (r *Reader) startDump(ctx context.Context, c *Conn, s *Server) error {
 	if c.login().BinlogDir != "" {
 		// What the archive supplies is not lost, so Source shows only the skipped transactions as purged.
 		shown := *s
-		shown.Purged, r.dump.shown = r.gtids.skipped.Clone(), &shown
+		shown.Purged = r.gtids.skipped.Clone()
+		r.dump.shown = &shown
 	}
 
 	r.watched.fold, r.own.fold = s.FoldCase, s.FoldCase

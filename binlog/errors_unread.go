@@ -80,6 +80,8 @@ func (c *Conn) commitUpperBound(ctx context.Context, s *Server, purged *gtid.Set
 // so. A narrow range of commit times lets a later repair check fewer rows.
 func (r *Reader) describeUnread(err error) {
 	e, ok := errors.AsType[*SourceError](err)
+	// A divergence (Lost) is about transactions that were read. The code that found it has decided whether unread rows may
+	// be gone too, so a nil Unread is deliberate there.
 	if !ok || e.Unread != nil || e.Lost != nil {
 		return
 	}
@@ -87,16 +89,19 @@ func (r *Reader) describeUnread(err error) {
 		return fmt.Sprintf("the relay skipped %s without reading it (%s)", name, e.Reason)
 	}
 	switch {
-	case e.Missing != nil:
+	case e.Missing != nil: // a skip adds these unread transactions to the position
 		e.Unread = &loss.Loss{Reason: loss.Skipped, Detail: what(e.Missing.String()), From: r.commitLowerBound(e.Missing)}
 	case e.At != "":
 		e.Unread = &loss.Loss{Reason: loss.Skipped, Detail: what("the binlog at " + e.At), From: r.lastCommit()}
 	case e.GTID == "":
-	case e.Reason == ReasonIncident: // it follows the events that it stands for
+		// The halt identifies nothing that could be skipped.
+	case e.Reason == ReasonIncident:
+		// An incident is logged after the events that were lost, so its own time is no lower bound for them.
 		e.Unread = &loss.Loss{Reason: loss.Skipped, Detail: what(e.GTID), From: r.lastCommit()}
 	case e.GTID == r.openGTID() && e.Reason != ReasonUnknownXA:
 		e.Unread = lossAt(r.current.commitMicros, what("transaction "+e.GTID))
-	default: // the rows of an XA branch are written at one time and committed at another
+	default:
+		// No time is known. In particular, the rows of an XA branch are written at one time and committed at another.
 		e.Unread = &loss.Loss{Reason: loss.Skipped, Detail: what("transaction " + e.GTID)}
 	}
 }

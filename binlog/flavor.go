@@ -47,7 +47,8 @@ func (c *Conn) positionKind(s *Server) gtid.Kind {
 // checkKind refuses a position that means nothing on s. File offsets stay valid when the server is switched to GTIDs.
 func (c *Conn) checkKind(s *Server, position *gtid.Set) error {
 	have, want := position.Kind(), c.positionKind(s)
-	if position.IsEmpty() || have == want || have == gtid.KindFile && want == gtid.KindMySQL {
+	switchedToGTIDs := have == gtid.KindFile && want == gtid.KindMySQL
+	if position.IsEmpty() || have == want || switchedToGTIDs {
 		return nil
 	}
 	halt := &SourceError{

@@ -63,7 +63,8 @@ func (f *fileFlavor) replaced(ctx context.Context, c *Conn, s *Server, _ *server
 		return none, nil
 	}
 	between, micros, err := c.inspectOffset(ctx, s, name, offset)
-	if err == nil && (!between || micros != 0 && micros != state.location.Micros) {
+	timeDiffers := micros != 0 && micros != state.location.Micros
+	if err == nil && (!between || timeDiffers) {
 		err = resetError(s, state.seen, "it has another transaction at "+state.location.Last.String())
 	}
 	return none, err
@@ -91,7 +92,8 @@ func (f *fileFlavor) startDump(ctx context.Context, c *Conn, s *Server) error {
 	if fromHead || offset > math.MaxUint32 { // a request has only 32 bits for the offset
 		at, offset = at.WithOffset(wire.FileStart), wire.FileStart
 	}
-	f.next, f.lastFile = at, binlogNumber(s.binlog.files[len(s.binlog.files)-1].name)
+	f.next = at
+	f.lastFile = binlogNumber(s.binlog.files[len(s.binlog.files)-1].name)
 	if err := r.prepareDump(c); err != nil {
 		return err
 	}
@@ -191,7 +193,8 @@ func (f *fileFlavor) beginFile(created uint32) error {
 		})
 	}
 
-	f.file, r.dump.rotated = at, false
+	f.file = at
+	r.dump.rotated = false
 	origin := gtid.Origin{Server: r.dump.server.UUID, File: uint32(binlogNumber(r.dump.file)), Created: created}
 	if origin.File > r.gtids.seen.Origin().File {
 		r.gtids.seen.AddRange(origin.Range())

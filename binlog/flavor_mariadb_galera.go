@@ -39,7 +39,11 @@ func (m *serverMemory) tiedElsewhere(s *Server, position *gtid.Set) *galeraNode 
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	n := m.Node
-	if !n.binds(position) || n.ServerID == s.id && (n.Name == s.mariaDB.Node || s.mariaDB.Node == "") {
+	if !n.binds(position) {
+		return nil
+	}
+	nameFits := n.Name == s.mariaDB.Node || s.mariaDB.Node == "" // the server may have left the cluster
+	if n.ServerID == s.id && nameFits {
 		return nil
 	}
 	return n

@@ -74,7 +74,10 @@ func (c *Conn) mariaDBExecuted(ctx context.Context, timeout time.Duration) (exec
 	unlogged = new(gtid.Set)
 	for g := range gtid.Minus(replicated, executed).Ranges() {
 		// With log_slave_updates, only a filter leaves out the latest transactions of a server that has earlier ones.
-		if _, id := g.UUID.Domain(); fmt.Sprint(id) != rows[0][2] && (g.First == 1 || rows[0][1] == "0") {
+		_, id := g.UUID.Domain()
+		isOwn, logsReplicated := fmt.Sprint(id) == rows[0][2], rows[0][1] != "0"
+		mayBeFiltered := logsReplicated && g.First != 1
+		if !isOwn && !mayBeFiltered {
 			unlogged.AddRange(g)
 		}
 	}
@@ -242,5 +245,6 @@ func (f *mariaDBFlavor) followsUnlogged(id gtid.GTID, previous int64) bool {
 		}
 	}
 	firstSinceStartup := previous == 0 || slices.Contains(f.atStartup, gtid.GTID{UUID: id.UUID, Number: previous})
-	return newest == 0 || firstSinceStartup && newest+1 < id.Number && !f.filtered && !f.reader.isScanner
+	leavesOutNumbers := newest+1 < id.Number && !f.filtered // filters leave out numbers too
+	return newest == 0 || firstSinceStartup && leavesOutNumbers && !f.reader.isScanner
 }

@@ -100,7 +100,8 @@ func (m *monitor) endDump(why error) {
 // tick. At the other ticks it only verifies Options.Primary, so that a failover is noticed within a second.
 func (m *monitor) run() {
 	period := int(min(max(m.opts.Heartbeat, roleInterval), maxCheckInterval) / roleInterval)
-	for tick, failures := 1, 0; backoff.Sleep(m.ctx, roleInterval) == nil; tick++ {
+	failures := 0 // checks in a row
+	for tick := 1; backoff.Sleep(m.ctx, roleInterval) == nil; tick++ {
 		if m.borrowCheck() {
 			m.disconnectUnused()
 			continue
@@ -189,7 +190,8 @@ func (m *monitor) check(c *Conn) error {
 		return mysqlconn.ErrOtherServer
 	}
 
-	m.report, report.Findings = report, append(report.Findings, m.addressFindings()...)
+	report.Findings = append(report.Findings, m.addressFindings()...)
+	m.report = report
 	m.shareCheck(began, s)
 	m.newState.Store(s)
 

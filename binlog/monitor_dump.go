@@ -107,7 +107,8 @@ func (v *dumpReview) review(s *Server, read *gtid.Set, file string, pos uint64) 
 	if v.awaited == nil || read.ContainsSet(v.awaited.Executed) {
 		v.awaited = s
 	}
-	if !v.awaited.Executed.ContainsSet(read) && !read.ContainsSet(v.awaited.Purged) {
+	movedPast := !v.awaited.Executed.ContainsSet(read)
+	if movedPast && !read.ContainsSet(v.awaited.Purged) {
 		return errGTIDsPurged
 	}
 
@@ -135,16 +136,13 @@ func (r *Reader) reviewDump() {
 	}
 }
 
-// checkAllSent returns a halt if the server has left out transactions that it had executed at the connect. It is called at
-// each heartbeat. Two heartbeats at the same coordinates mean that the server has nothing more to send, so a
-// transaction that has not arrived by then will never come.
+// checkAllSent returns a halt if the server has left out transactions that it had executed at the connect. Call it only
+// once the server has nothing more to send, so that a transaction which has not arrived will never come.
 //
 // MySQL chooses a dump's first file by PREVIOUS_GTIDS, which can leave out the last transactions of the file before if
 // the binlog rotated during XA PREPARE or XA COMMIT (8.0.33 and 9.7.4).
 func (r *Reader) checkAllSent() error {
-	before := r.dump.lastHeartbeat
-	r.dump.lastHeartbeat = Place{Server: r.dump.server.UUID, File: r.dump.file, Position: r.dump.pos}
-	if r.dump.lastHeartbeat != before || r.gtids.target == nil {
+	if r.gtids.target == nil {
 		return nil
 	}
 	missing := gtid.Minus(r.gtids.target, r.gtids.seen)

@@ -231,7 +231,8 @@ func (m *monitor) findRow(l Login, s *Server, from, among *gtid.Set, origin uint
 			found = new(gtid.Set)
 			found.Add(at.gtid)
 		}
-		return found != nil || !at.open && at.position.ContainsSet(among)
+		searchedAll := !at.open && at.position.ContainsSet(among)
+		return found != nil || searchedAll
 	})
 	if isPermanent(err) {
 		return among, nil
@@ -241,7 +242,8 @@ func (m *monitor) findRow(l Login, s *Server, from, among *gtid.Set, origin uint
 
 // search is scanAfter with the watched tables. It skips what the server has purged.
 func (m *monitor) search(l Login, s *Server, from *gtid.Set, done func(scanPoint) bool) error {
-	from, l.BinlogDir = from.Clone(), ""
+	l.BinlogDir = ""
+	from = from.Clone()
 	from.AddSet(s.Purged)
 	o := scanOptions(l, from)
 	o.IgnoreStatementWrites = m.opts.IgnoreStatementWrites

@@ -204,7 +204,8 @@ const (
 
 // New validates the options and returns a Reader. It does not connect.
 func New(o Options) (*Reader, error) {
-	if len(o.Addresses) == 0 || len(o.Tables) == 0 && o.SchemaChanged == nil || o.Start == nil {
+	nothingToWatch := len(o.Tables) == 0 && o.SchemaChanged == nil
+	if len(o.Addresses) == 0 || nothingToWatch || o.Start == nil {
 		return nil, errors.New("binlog: addresses, tables and start are required")
 	}
 	return newReader(o)
@@ -236,7 +237,8 @@ func newReader(o Options) (*Reader, error) {
 		xa:    xaState{branches: map[event.XABranch]*branch{}},
 		buf:   buffers{mem: rowbuf.Memory{Limit: o.Memory}, size: bufferSize},
 	}
-	r.health.reader, r.health.moveInterval, r.flavor = r, MoveInterval, mysqlFlavor{r}
+	r.health.reader, r.health.moveInterval = r, MoveInterval
+	r.flavor = mysqlFlavor{r}
 	r.buf.spool = rowbuf.Spool{Dir: o.SpoolDir, Limit: o.SpoolLimit, Reserve: o.ReserveSpool}
 
 	// A position that has changed over from file offsets to GTIDs may still contain the offsets.
@@ -386,7 +388,13 @@ func (r *Reader) Next(ctx context.Context) (*Transaction, error) {
 
 		// If this server refused the dump, another one may still serve it. connect halts once all of them have refused. A
 		// scanner has only one server.
-		if isPermanent(err) && (r.isScanner || !r.retry.noteRefusal(r.dump.server.Address, err)) {
+		if !isPermanent(err) {
+			continue
+		}
+		if r.isScanner {
+			return nil, err
+		}
+		if refused := r.retry.noteRefusal(r.dump.server.Address, err); !refused {
 			return nil, err
 		}
 	}

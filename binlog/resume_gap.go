@@ -54,7 +54,8 @@ func (r *Reader) firstUnreadFile(ctx context.Context, c *Conn, s *Server) (strin
 		return "", nil
 	}
 
-	for file, pos := location.File, location.Position; file != ""; file, pos = c.fileAfter(ctx, file), wire.FileStart {
+	pos := location.Position
+	for file := location.File; file != ""; file = c.fileAfter(ctx, file) {
 		// A file that exists has at least its header events. So only a read from the start can show that there is no file.
 		empty := pos <= wire.FileStart
 		for e, err := range c.events(ctx, file, pos) {
@@ -83,6 +84,7 @@ func (r *Reader) firstUnreadFile(ctx context.Context, c *Conn, s *Server) (strin
 		if empty {
 			break // there are no further files, even if fileAfter guesses more names
 		}
+		pos = wire.FileStart
 	}
 	return "", nil
 }
@@ -144,7 +146,8 @@ func (c *Conn) explainRemovedFiles(ctx context.Context, err error) error {
 	// A removed file causes one of two errors: the one with which the server ends a dump (codeSourceFatal), or "no such
 	// file" from a query. If the error already has a more specific reason than a purge or a refusal, keep that reason.
 	sent, ok := errors.AsType[*wire.ServerError](err)
-	if (!ok || sent.Code != codeSourceFatal) && !mysqlconn.HasCode(err, codeNoFile) {
+	endedDump := ok && sent.Code == codeSourceFatal
+	if !endedDump && !mysqlconn.HasCode(err, codeNoFile) {
 		return err
 	}
 	if e, ok := errors.AsType[*SourceError](err); ok && e.Reason != ReasonPurged && e.Reason != ReasonServerRefused {
@@ -217,12 +220,12 @@ func (r *Reader) reportUnlistedFiles(file string) {
 // transactions before the file that were read. It also has all purged transactions, because the server refuses a dump
 // that would need one of them.
 func (r *Reader) positionForFile(ctx context.Context, c *Conn, s *Server, file string) (*gtid.Set, error) {
-	set, err := c.previousGTIDs(ctx, file)
+	before, err := c.previousGTIDs(ctx, file)
 	if err != nil {
 		return nil, err
 	}
 
-	set.Subtract(gtid.Minus(set, r.gtids.seen))
+	set := gtid.Intersect(before, r.gtids.seen)
 	set.AddSet(s.Purged)
 	return set, nil
 }

@@ -169,7 +169,8 @@ func (c *Conn) inspectOffset(
 				started = started || ev.Type == event.TypeFormatDescription
 				return true
 			}
-			if ev.Type == event.TypeIgnorable || !ev.Type.Known() && ev.Flags&event.FlagIgnorable != 0 {
+			unknownButIgnorable := !ev.Type.Known() && ev.Flags&event.FlagIgnorable != 0
+			if ev.Type == event.TypeIgnorable || unknownButIgnorable {
 				return true // the Reader skips these events anywhere, so they do not show where the offset lies
 			}
 

@@ -162,7 +162,8 @@ func possiblyReusedRanges(s *Server, read *gtid.Set, last gtid.GTID) (own gtid.R
 func sameOrigin(a, b gtid.UUID) bool {
 	_, first := a.Domain()
 	_, second := b.Domain()
-	return a == b || a.Kind() == gtid.KindMariaDB && b.Kind() == gtid.KindMariaDB && first == second
+	bothMariaDB := a.Kind() == gtid.KindMariaDB && b.Kind() == gtid.KindMariaDB
+	return a == b || bothMariaDB && first == second
 }
 
 // reusedGTIDsError returns the halt for a server that has lost the transactions in lost and has reused their GTIDs.
@@ -195,7 +196,8 @@ type commitTimeProbe struct {
 // It starts with the last transaction, so it ends at once if that one is not later.
 func (p *commitTimeProbe) firstCommittedAfter(micros int64) (int64, error) {
 	first := int64(0)
-	for low, high, n := max(p.gtids.First, 1), p.gtids.Last, p.gtids.Last; low <= high; n = low + (high-low)/2 {
+	low, high := max(p.gtids.First, 1), p.gtids.Last
+	for n := high; low <= high; n = low + (high-low)/2 {
 		committed, err := p.commitTimeNear(n)
 		switch {
 		case err != nil:

@@ -81,8 +81,8 @@ func (t *positionTime) wasTakenOn(s *Server) bool {
 func (r *Reader) recordPositionTime(ctx context.Context, c *Conn, s *Server) {
 	m, seen := &r.servers, r.gtids.seen
 	timed := m.Timed.isFor(seen) && m.Timed.wasTakenOn(s)
-	// Nothing has to be recorded if there is a sample, or if this position already has a complete positionTime from s.
-	if r.gtids.hasSample() || timed && m.Timed.Ended != 0 {
+	complete := timed && m.Timed.Ended != 0
+	if r.gtids.hasSample() || complete {
 		return
 	}
 

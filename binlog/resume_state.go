@@ -68,15 +68,14 @@ func (t *rowlessTail) extend(result *Transaction) {
 		t.set = new(gtid.Set)
 	}
 
-	// Once any other transaction follows them, the checkpoint saves are no longer at the end of the tail, and move to set.
 	target := t.set
-	switch {
-	case result.Own && t.checkpointSaves == nil:
-		t.checkpointSaves = new(gtid.Set)
+	if result.Own { // the result consists of checkpoint saves
+		if t.checkpointSaves == nil {
+			t.checkpointSaves = new(gtid.Set)
+		}
 		target = t.checkpointSaves
-	case result.Own:
-		target = t.checkpointSaves
-	case t.checkpointSaves != nil:
+	} else if t.checkpointSaves != nil {
+		// Another transaction follows the earlier saves. It changes the checkpoint anyway, so they can be stored with it.
 		t.set.AddSet(t.checkpointSaves)
 		t.checkpointSaves = nil
 	}

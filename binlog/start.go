@@ -103,7 +103,8 @@ type startChoice struct {
 func (c *startChoice) nextRound(start string) {
 	if len(c.passedOver) > 0 {
 		best := slices.Min(c.passedOver)
-		if best < servercheck.Unusable || start != "earliest" || c.undecided == len(c.passedOver) {
+		awaitsOthers := start == "earliest" && c.undecided != len(c.passedOver)
+		if best < servercheck.Unusable || !awaitsOthers {
 			c.accepted = best
 		}
 	}
@@ -329,7 +330,8 @@ func (c *Conn) addPredecessors(ctx context.Context, s *Server, position *gtid.Se
 
 	// The scan counts everything that is purged as read, so a higher number precedes id only if the binlog shows that.
 	for g := range gtid.Intersect(before, unnamed).Ranges() {
-		if g.Last < id.Number || found && !s.Purged.Contains(gtid.GTID{UUID: g.UUID, Number: g.Last}) {
+		seenInBinlog := found && !s.Purged.Contains(gtid.GTID{UUID: g.UUID, Number: g.Last})
+		if g.Last < id.Number || seenInBinlog {
 			position.AddRange(g)
 		}
 	}

@@ -114,20 +114,21 @@ func (r *Reader) skippedAnonymous(ctx context.Context, c *Conn, s *Server) (*los
 
 	read := time.UnixMicro(place.Micros)
 	until, err := c.anonymousUntil(ctx, s, r.gtids.seen)
-	passed := int64(until) > read.Unix() || r.retry.gtidsOff && place.Server == s.UUID
-	if err == nil && !passed {
-		passed, err = c.anonymousBeside(ctx, s, r.gtids.seen, place.Last)
+	sawGTIDsOff := r.retry.gtidsOff && place.Server == s.UUID
+	skipped := int64(until) > read.Unix() || sawGTIDsOff
+	if err == nil && !skipped {
+		skipped, err = c.anonymousBeside(ctx, s, r.gtids.seen, place.Last)
 	}
 
-	denied, ok := errors.AsType[*SourceError](err)
-	if ok && denied.Reason == ReasonPrivilege || mysqlconn.Refused(err) {
+	halt, ok := errors.AsType[*SourceError](err)
+	if denied := ok && halt.Reason == ReasonPrivilege; denied || mysqlconn.Refused(err) {
 		err = nil // the server will not show its files, so they cannot be checked
 	}
 	if err != nil {
 		return nil, err
 	}
 
-	if !passed {
+	if !skipped {
 		return c.archivedAnonymous(ctx, s, place)
 	}
 	return anonymousLoss(s, read), nil

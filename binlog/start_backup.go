@@ -28,7 +28,8 @@ type restoredBackup struct {
 // restoredBackup finds out whether s was restored from a backup, and how recent the backup can be. It also returns the
 // zero value if the backup is seen to precede all files, or if the files cannot be read.
 func (c *Conn) restoredBackup(ctx context.Context, s *Server) (b restoredBackup, _ error) {
-	if c.positionKind(s) == gtid.KindFile || s.Purged.IsEmpty() && !c.mariaDB() {
+	mayHaveBackup := !s.Purged.IsEmpty() || c.mariaDB()
+	if c.positionKind(s) == gtid.KindFile || !mayHaveBackup {
 		return b, nil
 	}
 
@@ -39,9 +40,12 @@ func (c *Conn) restoredBackup(ctx context.Context, s *Server) (b restoredBackup,
 		return b, err
 	}
 	logged, err := c.previousGTIDs(ctx, files[0].name)
-	restored := err == nil && !logged.ContainsSet(s.Purged)
-	if err != nil || !logged.IsEmpty() && !restored {
+	if err != nil {
 		return b, err
+	}
+	restored := !logged.ContainsSet(s.Purged)
+	if !restored && !logged.IsEmpty() {
+		return b, nil
 	}
 
 	// Until the binlog shows better, the backup may reach up to the present.
@@ -76,15 +80,19 @@ func (c *Conn) restoredBackup(ctx context.Context, s *Server) (b restoredBackup,
 			delete(unseen, source)
 			follows = b.continuedBy(at.gtid, at.position)
 		}
-		if follows || !wrote && isApplicationWrite(at.event) {
-			wrote, b.until = true, at.commitMicros/1e6-1 // so that a start in that second is accepted
+		if firstWrite := !wrote && isApplicationWrite(at.event); follows || firstWrite {
+			wrote = true
+			b.until = at.commitMicros/1e6 - 1 // so that a start in that second is accepted
 		}
 		restored = restored || follows
 		bytesRead += int(at.event.Size)
-		return follows || (wrote || !restored) && (len(unseen) == 0 || bytesRead > setupBytes)
+		needsTime := restored && !wrote
+		searchedEnough := len(unseen) == 0 || bytesRead > setupBytes
+		return follows || searchedEnough && !needsTime
 	})
 
-	if !restored && (err == nil || errors.Is(err, errPositionNotLogged)) || errors.As(err, new(*SourceError)) {
+	scanned := err == nil || errors.Is(err, errPositionNotLogged)
+	if noBackup := scanned && !restored; noBackup || errors.As(err, new(*SourceError)) {
 		return restoredBackup{}, nil
 	}
 	b.until = min(b.until, restoredBy)

@@ -1,6 +1,7 @@
 package binlog
 
 import (
+	"cmp"
 	"context"
 	"encoding/hex"
 	"errors"
@@ -243,6 +244,26 @@ const (
 	pollsPerLook = 100
 )
 
+// ongoingCommits follows the commits that MySQL had under way at the first poll. MySQL lists those that have a GTID. Of
+// the anonymous ones it shows only a count, which may never reach 0 on a busy server.
+type ongoingCommits struct {
+	withGTID  *gtid.Set // at the first poll
+	anonymous uint64    // the count at the previous poll
+	falls     int       // how often that count has fallen
+}
+
+// update records a poll, and reports whether the commits of the first poll count as finished.
+func (o *ongoingCommits) update(withGTID *gtid.Set, anonymous uint64) (finished bool) {
+	o.withGTID = cmp.Or(o.withGTID, withGTID)
+	if anonymous < o.anonymous {
+		o.falls++
+	}
+	o.anonymous = anonymous
+
+	anonymousFinished := anonymous == 0 || o.falls >= commitRounds
+	return anonymousFinished && gtid.Intersect(o.withGTID, withGTID).IsEmpty()
+}
+
 // awaitVisible waits until SELECT sees the transactions that are in the binlog now. Unlike gtid_executed, an offset and
 // MariaDB's state advance before the commit, so a snapshot could miss rows that its position has passed.
 func (f *startFinder) awaitVisible(ctx context.Context, c *Conn, s *Server) error {
@@ -254,37 +275,28 @@ func (f *startFinder) awaitVisible(ctx context.Context, c *Conn, s *Server) erro
 		return err
 	}
 
-	var owned *gtid.Set
-	for poll, falls, before := 1, 0, uint64(0); ; poll++ {
+	var commits ongoingCommits
+	for poll := 1; ; poll++ {
 		status, err := c.commitStatus(ctx)
 		if err != nil {
 			return err
 		}
-		committing, err := c.committingGTIDs(ctx)
-		if err != nil {
-			return err
-		}
 
-		// MySQL lists the commits under way that have a GTID, and the wait is for those of the first poll. Of the others it
-		// shows only a count, which may never reach 0 on a busy server.
-		if owned == nil {
-			owned = committing
-		}
-		ongoing := status["ongoing_anonymous_transaction_count"]
-		if ongoing < before {
-			falls++
-		}
-		before = ongoing
-		visible := (ongoing == 0 || falls >= commitRounds) && gtid.Intersect(owned, committing).IsEmpty()
-
-		// MariaDB reports the offset up to which its binlog is committed.
+		var visible bool
 		if c.mariaDB() {
-			n, snapshot := status["binlog_snapshot_file"], status["binlog_snapshot_position"]
-			sameFile := n == binlogNumber(file)
-			visible = n > binlogNumber(file) || sameFile && snapshot >= offset
-			if !visible && sameFile && poll%pollsPerLook == 0 {
-				visible = c.onlyCheckpoints(ctx, file, snapshot, offset)
+			// MariaDB reports the file and the offset up to which its binlog is committed.
+			committedFile, committedOffset := status["binlog_snapshot_file"], status["binlog_snapshot_position"]
+			visible = committedFile > binlogNumber(file)
+			if committedFile == binlogNumber(file) {
+				lookAtEvents := poll%pollsPerLook == 0
+				visible = committedOffset >= offset || lookAtEvents && c.onlyCheckpoints(ctx, file, committedOffset, offset)
 			}
+		} else {
+			committing, err := c.committingGTIDs(ctx)
+			if err != nil {
+				return err
+			}
+			visible = commits.update(committing, status["ongoing_anonymous_transaction_count"])
 		}
 
 		if visible {

@@ -80,8 +80,13 @@ func (r scanner) scan(ctx context.Context, s *Server, done func(scanPoint) bool)
 		return err
 	}
 
-	// The binlog counts as ended once the scan has everything that the server had executed at the connect.
-	for ev := &r.buf.event; !done(r.point()) && (r.current.open || !r.gtids.seen.ContainsSet(r.dump.server.Executed)); {
+	ev := &r.buf.event
+	for !done(r.point()) {
+		// The binlog counts as ended once the scan has everything that the server had executed at the connect.
+		if !r.current.open && r.gtids.seen.ContainsSet(r.dump.server.Executed) {
+			break
+		}
+
 		r.inserted = false
 		if r.dump.archive != nil {
 			_, err = r.archivedEvent()

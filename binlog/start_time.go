@@ -52,18 +52,18 @@ func (c *Conn) seek(
 		return nil, err
 	}
 
-	// head should be of a file that was begun before limit. If there is no such file, head is of the oldest one, and the
-	// search cannot go back any further.
-	for limit := t; head.begunBefore(limit); {
-		switch withSlack := t.Add(-slack); {
-		case !passedOne:
-			limit = time.Unix(int64(head.created), 0) // go back by one file
-		case !head.begunBefore(withSlack):
-			limit = withSlack
-		default:
+	limit, withSlack := t, t.Add(-slack) // head was requested for a file that was begun before limit
+	for {
+		atOldestFile := !head.begunBefore(limit) // there was no such file, so the search cannot go back any further
+		startedEarlyEnough := passedOne && head.begunBefore(withSlack)
+		if atOldestFile || startedEarlyEnough {
 			return position, nil
 		}
 
+		limit = withSlack
+		if !passedOne {
+			limit = time.Unix(int64(head.created), 0) // go back by one file
+		}
 		var earlier *gtid.Set
 		if head, err = c.headBefore(ctx, s, limit); err == nil {
 			earlier, err = scan(head)
@@ -77,7 +77,6 @@ func (c *Conn) seek(
 			position = earlier
 		}
 	}
-	return position, nil
 }
 
 // headReaching is headBefore for a start that must miss nothing since t. It returns a *SourceError if a transaction
@@ -95,16 +94,20 @@ func (c *Conn) headReaching(ctx context.Context, s *Server, t time.Time) (*fileH
 		}
 
 		// The head is early enough if nothing precedes it, or if all that precedes it committed before t.
-		complete, reach := backup.completeAfter(head), "reaches back"
-		anonymous := int64(head.anonymousUntil) >= t.Unix()
-		if anonymous {
-			reach = "has GTIDs only back"
-		} else if head.first && !backup.precedes(head) || complete.Unix() < t.Unix() {
+		complete := backup.completeAfter(head)
+		nothingPrecedes := head.first && !backup.precedes(head)
+		earlyEnough := nothingPrecedes || complete.Unix() < t.Unix()
+		skipsAnonymous := int64(head.anonymousUntil) >= t.Unix()
+		if earlyEnough && !skipsAnonymous {
 			return head, nil
 		}
 
 		// An earlier file does not help if it has no GTIDs, or if this one is already the oldest.
-		if anonymous || !head.begunBefore(before) {
+		if skipsAnonymous || !head.begunBefore(before) {
+			reach := "reaches back"
+			if skipsAnonymous {
+				reach = "has GTIDs only back"
+			}
 			return nil, &SourceError{
 				Reason: ReasonPurged, Retry: true,
 				Detail: fmt.Sprintf("the binlog of the server at %s %s to %s, not to %s", s.Address, reach,
@@ -131,7 +134,8 @@ func (c *Conn) headBefore(ctx context.Context, s *Server, t time.Time) (*fileHea
 
 	// If all of the server's files are too new, the archive may have an older one. A position of file offsets always has
 	// purged bytes, because its numbers begin before binlog.000001, so there the file's number decides.
-	purged := !s.Purged.IsEmpty() && (s.Purged.Kind() != gtid.KindFile || binlogNumber(file) > 1)
+	hasFirstFile := s.Purged.Kind() == gtid.KindFile && binlogNumber(file) <= 1
+	purged := !s.Purged.IsEmpty() && !hasFirstFile
 	if !found && purged {
 		if head, err := c.archiveHeadBefore(ctx, s, t); head != nil || err != nil {
 			return head, err

@@ -32,7 +32,7 @@ func (r *Reader) readEvents() (*Transaction, error) {
 
 		// Transactions without watched rows are collected while more events are buffered, and returned before a read that may
 		// block.
-		if !r.current.open && r.pending.due() && (r.pending.count >= maxPending || !r.dump.packets.Ready()) {
+		if !r.current.open && r.shouldEmitPending() {
 			return r.emitPending(), nil
 		}
 
@@ -49,6 +49,11 @@ func (r *Reader) readEvents() (*Transaction, error) {
 			return tx, nil
 		}
 	}
+}
+
+// shouldEmitPending reports whether transactions are pending, and either there are many or the next read may block.
+func (r *Reader) shouldEmitPending() bool {
+	return r.pending.due() && (r.pending.count >= maxPending || !r.dump.packets.Ready())
 }
 
 // unlessDamaged returns the error that an event caused. A large event is handled before its checksum has arrived, so a
@@ -190,7 +195,8 @@ func (r *Reader) handleRotate(ev *wire.Event) error {
 			return err
 		}
 	} else {
-		r.dump.rotated, r.dump.nextFile = true, binlogNumber(string(rot.File))
+		r.dump.rotated = true
+		r.dump.nextFile = binlogNumber(string(rot.File))
 	}
 	r.dump.file, r.dump.pos = string(rot.File), rot.Position
 	return nil
@@ -227,18 +233,27 @@ func (r *Reader) handleHeartbeat(ev *wire.Event) (*Transaction, error) {
 		r.clearFailures()
 	}
 
-	before := r.dump.lastHeartbeat
-	if err := r.checkAllSent(); err != nil {
-		return nil, err
+	// Two heartbeats at the same coordinates mean that the server has nothing more to send.
+	here := Place{Server: r.dump.server.UUID, File: r.dump.file, Position: r.dump.pos}
+	idle := here == r.dump.lastHeartbeat
+	r.dump.lastHeartbeat = here
+	if idle {
+		if err := r.checkAllSent(); err != nil {
+			return nil, err
+		}
 	}
 
-	// The caller would take any result as the end of the halt for the spool's disk.
+	// The Reader has halted because the spool's disk was full, and is trying the same transaction again. Any result of
+	// Next tells the caller that the halt is over, so a mere heartbeat must not produce one.
 	if r.retry.spool != nil {
 		return nil, nil
 	}
-	// The server also sends a heartbeat for the transactions that it skips at the start of a dump. The resent sample
-	// follows that heartbeat, and must be verified before the Reader reports that it has caught up.
-	if r.gtids.sample.Micros != 0 && !r.gtids.resending && r.dump.lastHeartbeat != before {
+
+	// The dump has asked for the sample, which is the last transaction read, to verify its commit time (see Place). The
+	// server first sends a heartbeat for the earlier transactions, which it skips. A result for that heartbeat would
+	// report CaughtUp before the sample was verified.
+	awaitsSample := r.gtids.sample.Micros != 0 && !r.gtids.resending
+	if awaitsSample && !idle {
 		return nil, nil
 	}
 	return r.emitPending(), nil
@@ -359,7 +374,8 @@ func (r *Reader) emitRows(rows *rowbuf.Log) *Transaction {
 	t.GTIDText = t.GTID.AppendText(t.GTIDText)
 	t.rows.start(rows)
 	t.prepared = nil
-	t.rowLimit, t.mysql57 = r.opts.RowLimit, r.watched.dialect.mysql57
+	t.rowLimit = r.opts.RowLimit
+	t.mysql57 = r.watched.dialect.mysql57
 	return t
 }
 

@@ -37,8 +37,6 @@ func (r *Reader) conversionOf(t *event.Table) (*rowbuf.Conversion, error) {
 		return c, nil
 	}
 
-	selected := uncompressed(t)
-	c := &rowbuf.Conversion{Logged: t, Selected: selected}
 	for i, col := range t.Columns {
 		if col.Type == event.ColumnOldTime || col.Type == event.ColumnOldDatetime || col.Type == event.ColumnOldTimestamp {
 			return nil, r.halt(ReasonColumnsUnknown,
@@ -46,30 +44,35 @@ func (r *Reader) conversionOf(t *event.Table) (*rowbuf.Conversion, error) {
 					i+1, quote.Terminal(t.Schema+"."+t.Name)),
 				"with mysql56_temporal_format=ON, run ALTER TABLE ... FORCE; "+hintInsertAgain)
 		}
-		c.Needed = c.Needed || col.Compressed
 	}
 
-	c.Layout = ddl.LayoutOf(selected.Columns)
+	// selected becomes the table as SELECT shows it.
+	selected := uncompressed(t)
+	layout := ddl.LayoutOf(selected.Columns)
 	if ddl.NeedsLayout(t) {
-		layout, err := r.columns.layoutOf(selected)
+		tracked, err := r.columns.layoutOf(selected)
 		if err != nil {
 			return nil, err
 		}
-		c.Layout = slices.Clone(layout)
+		layout = slices.Clone(tracked)
 	}
-	for i := range c.Layout {
-		l := &c.Layout[i]
-		if t.HasNames { // the binlog can show members that information_schema cannot
-			l.Members = t.Columns[i].Members
-			l.Collation = t.Columns[i].Collation
+	if t.HasNames { // the binlog can show members that information_schema cannot
+		for i := range layout {
+			layout[i].Members = t.Columns[i].Members
+			layout[i].Collation = t.Columns[i].Collation
 		}
-		c.Needed = c.Needed || l.Role != ""
 	}
-	selected.Columns = catalog.MariaDBColumns(c.Layout)
+	selected.Columns = catalog.MariaDBColumns(layout)
 	selected.HasNames = true
 	selected.HasSigns = true
-	c.Needed = c.Needed || len(selected.Columns) != len(t.Columns)
 
+	hasCompressed := slices.ContainsFunc(t.Columns, func(col event.Column) bool { return col.Compressed })
+	hasRoles := slices.ContainsFunc(layout, func(col ddl.Column) bool { return col.Role != "" })
+	hasHidden := len(selected.Columns) != len(t.Columns)
+	c := &rowbuf.Conversion{Logged: t, Selected: selected, Layout: layout, Needed: hasCompressed || hasRoles || hasHidden}
+
+	// The cache is emptied when it is full. Besides the tables of patterns (maxMatched), it needs room for the tables that
+	// are watched by name, and for outdated definitions, which are never removed singly.
 	if d.conversions == nil || len(d.conversions) >= 2*maxMatched {
 		d.conversions = map[*event.Table]*rowbuf.Conversion{}
 	}

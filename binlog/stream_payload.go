@@ -52,25 +52,27 @@ func (r *Reader) handleInnerEvents(in io.Reader, payload *wire.Event) (*Transact
 			}
 		}
 		if last {
-			if err := payload.Skip(); err != nil {
+			if err := payload.Skip(); err != nil { // reads the rest of the payload, and verifies its checksum
 				return nil, err
 			}
 		}
 
-		// A payload holds exactly one transaction, which must end at its last event, and holds no other payload.
-		if ev.Type == event.TypeTransactionPayload {
+		if ev.Type == event.TypeTransactionPayload { // payloads are not nested
 			return nil, r.haltInPayload(ev.Type)
 		}
 		tx, err := r.handle(&ev)
-		switch {
-		case err != nil:
+		if err != nil {
 			return nil, err
-		case !r.current.open && !last:
-			return nil, r.haltInPayload(ev.Type)
-		case last && r.current.open:
-			return nil, fmt.Errorf("%w: %w", wire.ErrCorrupt, errUnfinished)
-		case last:
+		}
+
+		// A payload holds exactly one transaction, so the transaction and the payload must end at the same event.
+		switch txEnded := !r.current.open; {
+		case txEnded && last:
 			return tx, nil
+		case txEnded: // further events follow the commit
+			return nil, r.haltInPayload(ev.Type)
+		case last:
+			return nil, fmt.Errorf("%w: %w", wire.ErrCorrupt, errUnfinished)
 		}
 	}
 }

@@ -31,8 +31,10 @@ func (r *Reader) handleTableMap(ev *wire.Event) error {
 		return fmt.Errorf("%w: %w", wire.ErrCorrupt, err)
 	}
 
-	// The flag accumulates over the tables of one statement. Byte 7 is the high byte of the event's flags.
-	r.current.triggers = body[7]&tableHasTriggers != 0 || r.current.triggers && len(r.current.maps) > 0
+	// A savepoint needs to know whether any table of the statement has triggers. Byte 7 is the high byte of the event's
+	// flags.
+	earlierTableHasTriggers := r.current.triggers && len(r.current.maps) > 0
+	r.current.triggers = earlierTableHasTriggers || body[7]&tableHasTriggers != 0
 
 	m := tableMap{id: id}
 	var found *watchedTable
@@ -118,7 +120,8 @@ func (r *Reader) handleRows(ev *wire.Event) error {
 
 	// The names must be found now, because the tracked layout is that of this point in the binlog. On MariaDB,
 	// conversionOf finds them.
-	if table != nil && !table.HasNames && !table.MariaDB && (ev.Inserts() || r.opts.Deletes) {
+	lacksNames := table != nil && !table.HasNames && !table.MariaDB
+	if lacksNames && (ev.Inserts() || r.opts.Deletes) {
 		if err := r.columns.fillNames(table); err != nil {
 			return err
 		}

@@ -181,7 +181,8 @@ func (r *Reader) checkStatement(q event.Query, whole bool) error {
 	var names [16][]byte
 	schemas, state := q.UpdatedSchemas(names[:0])
 	schemas = slices.DeleteFunc(schemas, func(s []byte) bool { return !r.watched.hasSchema(s) })
-	if state == event.SchemasListed && len(schemas) == 0 || r.watched.empty() {
+	usedNoWatchedSchema := state == event.SchemasListed && len(schemas) == 0
+	if usedNoWatchedSchema || r.watched.empty() {
 		return nil
 	}
 
@@ -189,7 +190,8 @@ func (r *Reader) checkStatement(q event.Query, whole bool) error {
 	w := st.Write()
 	// Up to 8.0.22 the server logs a DELETE when it first opens a MEMORY table after a restart. It executes nothing,
 	// so no trigger fires, and unlike a user's DELETE the event lists no databases. MariaDB never lists any.
-	if whole && (st.InsertsNothing() || w.DeletesAll && state == event.SchemasUnknown && !r.watched.dialect.mariaDB) {
+	resetsMemoryTable := w.DeletesAll && state == event.SchemasUnknown && !r.watched.dialect.mariaDB
+	if whole && (st.InsertsNothing() || resetsMemoryTable) {
 		return nil
 	}
 

@@ -104,7 +104,8 @@ func (s *pendingResult) add(g gtid.Range) {
 	const newest = 16
 	for i := len(s.ranges) - 1; i >= max(0, len(s.ranges)-newest); i-- {
 		p := &s.ranges[i]
-		if p.Last+1 != g.First && g.Last+1 != p.First || p.UUID != g.UUID || p.Tag != g.Tag {
+		adjacent := p.Last+1 == g.First || g.Last+1 == p.First
+		if !adjacent || p.UUID != g.UUID || p.Tag != g.Tag {
 			continue
 		}
 		g.First, g.Last = min(p.First, g.First), max(p.Last, g.Last)

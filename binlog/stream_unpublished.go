@@ -138,10 +138,11 @@ type unloggedRows struct {
 func unloggedOn(s *Server, report *servercheck.Report, kind gtid.Kind) *unloggedRows {
 	replica := report.Replica() || report.Galera()
 	for _, f := range report.Findings {
-		off := f.Name == servercheck.LogBin || f.Name == servercheck.ReplicaUpdates
-		filtered := f.Name == servercheck.BinlogFilter
-		hidden := off && (!replica || kind != gtid.KindMySQL) || filtered && !replica
-		if hidden && f.Severity == servercheck.Unusable && (replica || f.Name != servercheck.ReplicaUpdates) {
+		notLogging := f.Name == servercheck.LogBin || f.Name == servercheck.ReplicaUpdates && replica
+		countedAsPurged := replica && kind == gtid.KindMySQL
+		filtered := f.Name == servercheck.BinlogFilter && !replica
+		leavesNoTrace := notLogging && !countedAsPurged || filtered
+		if leavesNoTrace && f.Severity == servercheck.Unusable {
 			here := !replica && !s.ReadOnly
 			return &unloggedRows{server: s.UUID, detail: findingAt(s, f), here: here, filtered: filtered}
 		}

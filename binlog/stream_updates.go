@@ -160,7 +160,10 @@ func (r *Reader) insertedRows(yield func(*Row) bool) {
 	defer tx.rows.stop()
 	for {
 		ok, _ := tx.NextRow(row)
-		if !ok || !tx.RowDeleted() && !yield(row) {
+		if !ok {
+			return
+		}
+		if !tx.RowDeleted() && !yield(row) {
 			return
 		}
 	}
