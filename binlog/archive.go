@@ -13,6 +13,12 @@ import (
 	"outbox-relay/internal/problem/loss"
 )
 
+// The archive is a directory with copies of binlog files (Login.BinlogDir), from which the Reader takes the
+// transactions that the server has purged. The directory may mix the files of several servers, duplicates, and files
+// from before a reset, so their names prove little. This file orders the files by the transactions that precede each
+// one, and proposes the next file to read. archive_verify.go then checks that the proposed file belongs to the server's
+// history.
+
 // archive is the directory Login.BinlogDir as it relates to one server. It chooses the file to read next.
 type archive struct {
 	files []*archivedFile // newest first
@@ -47,7 +53,7 @@ type archivedFile struct {
 
 	needs       *gtid.Set // the purged transactions that precede the file, which the Reader must have first
 	count       uint64    // the size of needs, or with file offsets the file's number; files are sorted by it
-	backupUntil uint32    // if it is the first after a backup, the second before its first transaction
+	backupUntil uint32    // if the file is the first after a restore, the last second that the backup may cover
 	foreign     error     // why the file does not fit the server's other files, or nil
 	beforeReset bool      // the server wrote it before a reset, so its reused GTIDs must not be read
 	// unverifiedLoss is set if nothing shows that it leads to the server, and no hole would halt the Reader after it.
@@ -191,8 +197,8 @@ func (a *archive) checkName(f *archivedFile, origin gtid.Origin, formerID uint32
 	return nil
 }
 
-// checkBefore returns why the transactions before a file cannot be those of the server, or nil. A former primary or a
-// replica may have some that the server lacks.
+// checkBefore returns why the transactions before a file cannot be those of the server, or nil. It is not enough that
+// the server is missing some of them, because a former primary or a replica may have transactions of its own.
 func checkBefore(f *archivedFile, s *Server) error {
 	unknown := gtid.Minus(gtid.Minus(f.Before, s.Executed), s.Purged)
 	if s.deleted != nil {
@@ -254,7 +260,8 @@ func (a *archive) next(g *gtidState, onlyOwn bool) *archivedFile {
 	return nil
 }
 
-// successor returns an unread file that matches and that the end of a file leads to, or nil.
+// successor returns an unread file that matches and whose creation time fits the end of before, or nil. It marks that
+// file as trusted, and rejects any matching file that it finds with another time.
 func (a *archive) successor(before *archivedFile, match func(*archivedFile) bool) *archivedFile {
 	for _, f := range a.files {
 		switch {
@@ -270,9 +277,12 @@ func (a *archive) successor(before *archivedFile, match func(*archivedFile) bool
 	return nil
 }
 
-// backToPlace returns the file that holds the last transaction read, if that precedes f, and otherwise f. Its commit
-// time proves the history. Also, f's head may omit the last transactions of the file before; see firstUnreadFile.
-// It returns nil if only a file of another history leads to f.
+// backToPlace steps back from f to the file in which the Reader stopped (g.location), as far as the archive has the
+// files between. It returns f if no step is needed or possible, and nil if only a file of another history precedes.
+//
+// Reading that file again has two uses. It holds the last transaction read, whose commit time proves that the files
+// belong to the position's history. And it may end with unread transactions that the header of f omits (see
+// firstUnreadFile).
 func (a *archive) backToPlace(f *archivedFile, g *gtidState, ready func(*archivedFile) bool) *archivedFile {
 	_, number := binlogfile.SplitName(g.location.File)
 	beginsAfterPlace := func(f *archivedFile) bool {

@@ -16,6 +16,11 @@ import (
 	"outbox-relay/internal/problem/loss"
 )
 
+// This file reads archived binlog files in place of a dump. Their events go through the same handlers as a server's,
+// with two differences. Only the transactions that the server has purged are taken, because a copy from another server
+// may hold transactions that this server never executed. And a damaged or foreign file does not halt the Reader at
+// once: it is rejected, and another file may take its place.
+
 // archiveDump is the file that the Reader reads in place of a dump.
 type archiveDump struct {
 	file   *archivedFile
@@ -156,7 +161,8 @@ func (r *Reader) beginArchived(ev *wire.Event) error {
 	if d.file.beforeReset && a.reissued.Contains(id) {
 		return errBeforeReset
 	}
-	// No skip can name a transaction without a GTID. A scan cannot report a loss, so it halts there.
+	// An operator could not skip a halt at a transaction without a GTID, because a skip adds a GTID to the position. So
+	// the transaction is left out with a possible loss. A scanner cannot report a loss, and halts instead.
 	if ev.Type == event.TypeAnonymousGTID && a.kind == gtid.KindMySQL && !r.isScanner && !r.current.open {
 		if !d.anonymous {
 			r.reportLoss(anonymousLoss(r.dump.server, r.lastCommit()))
@@ -183,7 +189,8 @@ func (r *Reader) beginArchived(ev *wire.Event) error {
 	return r.checkCommitTime(ev)
 }
 
-// reportFiltered reports, once for a file, that it has the many holes of a filter. Nobody could skip them one by one.
+// reportFiltered reports a possible loss for a file that a replica with filters seems to have written, once for each
+// file. Such a file leaves out so many transactions that nobody could skip a halt for each.
 func (r *Reader) reportFiltered(d *archiveDump) {
 	if !d.filtered {
 		r.reportLoss(&loss.Loss{
@@ -194,8 +201,9 @@ func (r *Reader) reportFiltered(d *archiveDump) {
 	d.filtered = true
 }
 
-// archivedIncident handles an incident. One of MariaDB after the last purged transaction cannot halt the Reader: it has
-// no GTID, so the next connect would join the server behind it.
+// archivedIncident handles an incident, which normally halts the Reader. The exception is a MariaDB incident that
+// follows the last purged transaction. It has no GTID, so the next connect would continue on the server, after the
+// incident, and the halt would vanish unnoticed. A possible loss is reported instead.
 func (r *Reader) archivedIncident(ev *wire.Event) (*Transaction, error) {
 	a := &r.archive
 	endsArchive := a.kind == gtid.KindMariaDB && !r.current.open && r.gtids.seen.ContainsSet(a.purged)

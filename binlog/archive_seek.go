@@ -10,18 +10,26 @@ import (
 	"outbox-relay/internal/support/quote"
 )
 
+// A first position at earliest or at a time may lie in binlogs that the server has purged, if the archive has copies of
+// them. This file finds the archived file at whose head such a start begins. It looks mainly at the files' headers, so
+// it cannot promise that the files are complete. A Reader finds that out, and halts at a missing file.
+//
+// For example, the archive has the files 3, 5 and 6, and the server's oldest binlog is 7. archiveEarliest returns the
+// head of 3, from which a Reader halts at the missing 4. oldestContiguous returns 5.
+
 // fileHead is the head of a file, as a place to start reading.
 type fileHead struct {
 	position *gtid.Set
 	created  uint32 // seconds since 1970
-	first    bool   // no binlog precedes it
-	// anonymousUntil is the last second of the transactions without GTIDs that reading from here passes, or 0.
+	first    bool   // the file is the very first binlog, so nothing before it was purged
+	// anonymousUntil is the last second of the transactions without GTIDs that a start at this head skips, or 0.
 	anonymousUntil uint32
 }
 
 func (h *fileHead) begunBefore(t time.Time) bool { return int64(h.created) < t.Unix() }
 
-// archiveBefore returns Login.BinlogDir with only the files that precede the binlog of s, and the unreadable ones.
+// archiveBefore lists Login.BinlogDir, and keeps only the usable files that precede the oldest binlog of s. The files
+// whose headers cannot be read are returned separately.
 func (c *Conn) archiveBefore(ctx context.Context, s *Server) (a *archive, unreadable []*archivedFile, err error) {
 	a = new(archive)
 	if c.login().BinlogDir == "" || s.Purged.IsEmpty() {
@@ -35,6 +43,9 @@ func (c *Conn) archiveBefore(ctx context.Context, s *Server) (a *archive, unread
 	} else if err != nil {
 		return nil, nil, err
 	}
+	// A file that begins after all the purged transactions which the archive can supply adds nothing to the server's
+	// binlog. The server's own earlier files are kept even then, because they show how far back in time the binlog is
+	// complete.
 	archived := gtid.Minus(s.Purged, a.unarchived)
 	a.files = slices.DeleteFunc(a.files, func(f *archivedFile) bool {
 		if f.Err != nil {
@@ -49,10 +60,11 @@ func (c *Conn) archiveBefore(ctx context.Context, s *Server) (a *archive, unread
 	return a, unreadable, nil
 }
 
-// archiveHeadBefore returns the newest file of Login.BinlogDir that was begun before t, or that no binlog precedes. If
-// there is none, and for the zero time, it returns the first of the files that lead to the server's binlog without a
-// missing number. It returns nil if the directory adds nothing to the server's binlog. Only reading proves that the
-// files are complete.
+// archiveHeadBefore returns the head of the archived file at which a search for t starts, or nil if the archive adds
+// nothing to the server's binlog. It takes the first of these that exists:
+//  1. The newest file that was begun before t.
+//  2. The very first binlog, unless t is zero. Nothing precedes that file, so it is early enough for any time.
+//  3. The oldest file from which the files lead to the server's binlog without a hole.
 func (c *Conn) archiveHeadBefore(ctx context.Context, s *Server, t time.Time) (*fileHead, error) {
 	a, _, err := c.archiveBefore(ctx, s)
 	if err != nil {
@@ -66,14 +78,14 @@ func (c *Conn) archiveHeadBefore(ctx context.Context, s *Server, t time.Time) (*
 	reachesFirstBinlog := start != nil && start.first
 	if err == nil && !t.IsZero() && len(a.files) > 0 && !reachesFirstBinlog {
 		if oldest := a.headOf(ctx, a.files[len(a.files)-1], s); oldest.first {
-			return oldest, nil // reading from it names the missing file
+			return oldest, nil // files are missing after it, and the scan's error will say which
 		}
 	}
 	return start, err
 }
 
-// archiveEarliest returns the oldest file of Login.BinlogDir, whatever is missing after it, or nil. It returns an error
-// if an earlier one cannot be read.
+// archiveEarliest returns the head of the oldest archived file, even if files are missing after it, or nil if there is
+// none. It fails if an unreadable file has a lower number, because the start would silently leave out that file's rows.
 func (c *Conn) archiveEarliest(ctx context.Context, s *Server) (*fileHead, error) {
 	a, unreadable, err := c.archiveBefore(ctx, s)
 	if err != nil {
@@ -97,7 +109,7 @@ func (c *Conn) archiveEarliest(ctx context.Context, s *Server) (*fileHead, error
 	return a.headOf(ctx, first, s), nil
 }
 
-// headOf returns the head of a file, or nil for none.
+// headOf returns the head of f, or nil if f is nil.
 func (a *archive) headOf(ctx context.Context, f *archivedFile, s *Server) *fileHead {
 	if f == nil {
 		return nil
@@ -105,8 +117,10 @@ func (a *archive) headOf(ctx context.Context, f *archivedFile, s *Server) *fileH
 	start := &fileHead{position: a.positionBefore(f, s), created: f.precededUntil(), anonymousUntil: a.anonymousUntil(ctx, f)}
 	if a.kind == gtid.KindFile {
 		start.first = f.Number == 1
+		// An offset is valid in only one binlog, so the position must identify the server and the file.
 		start.position.AddRange(gtid.Origin{Server: s.UUID, File: uint32(f.Number), Created: f.Created}.Range())
 	} else {
+		// No file has these transactions, so a position without them would halt at a gap that cannot be filled.
 		start.position.AddSet(a.unarchived)
 		start.first = start.position.IsEmpty()
 	}
@@ -118,15 +132,18 @@ func (a *archive) precedesServer(f *archivedFile) bool {
 	return a.precedesByNumber(f) && f.Created <= a.oldest.Created
 }
 
-// oldestContiguous returns the oldest of the files that lead to the server's binlog without a hole, or nil. It walks back
-// from the server's oldest binlog. Where one server's files begin, it continues with those of another server, such as a
-// former primary, if they reach that far.
+// oldestContiguous returns the oldest of the files that lead to the server's binlog without a hole, or nil. It walks
+// back from the server's oldest binlog. Where one server's files begin, it continues with those of another server, such
+// as a former primary, if they reach that far.
 func (a *archive) oldestContiguous(ctx context.Context) (first *archivedFile, err error) {
 	for at := a.serverOldestFile(); ; at = first {
 		earlier := func(f *archivedFile) bool { return f.ServerID == at.ServerID && f.Number < at.Number }
+		// Prefer the same server's file with the preceding number.
 		before := a.find(func(f *archivedFile) bool {
 			return follows(at.File, f.File) && (first == nil || f.count <= first.count)
 		})
+		// If that server has older files but not the preceding one, there is a hole. If it has none, another server's files
+		// may continue the chain. File offsets cannot be compared between servers.
 		if before == nil && a.kind != gtid.KindFile && a.find(earlier) == nil {
 			if before, err = a.findPredecessor(ctx, at); err != nil {
 				return nil, err
@@ -139,8 +156,8 @@ func (a *archive) oldestContiguous(ctx context.Context) (first *archivedFile, er
 	}
 }
 
-// findPredecessor returns a file that starts before next and has all the transactions up to it, or nil. It reads only the last
-// such file of each server.
+// findPredecessor returns a file of any server that starts before next and has all the transactions from its own head
+// up to next, or nil. That takes a scan of the file, so only each server's last file before next is tried.
 func (a *archive) findPredecessor(ctx context.Context, next *archivedFile) (*archivedFile, error) {
 	last := map[uint32]uint64{} // the highest count of each server_id
 	for _, f := range a.files {
@@ -161,5 +178,6 @@ func (a *archive) findPredecessor(ctx context.Context, next *archivedFile) (*arc
 	return nil, nil
 }
 
-// precededUntil returns the last second in which a transaction before the file may have committed.
+// precededUntil returns the last second in which a transaction before the file may have committed. That is the file's
+// creation time, unless a backup was restored later.
 func (f *archivedFile) precededUntil() uint32 { return max(f.Created, f.backupUntil) }

@@ -11,12 +11,13 @@ import (
 	"outbox-relay/internal/mysql/binlogfile"
 )
 
-// This file handles two events in the server's past that make the GTIDs in archived files misleading. archive.refresh
-// calls one function for each, after it has listed the files.
+// This file handles two events in a server's past that make the GTIDs in archived files misleading. archive.refresh
+// calls its functions after it has listed the files.
 //   - After a reset, the server numbers its files and GTIDs from 1 again, so an older file can have other transactions
 //     under the GTIDs that the Reader needs. markFilesBeforeReset finds such files, for MySQL GTIDs only.
 //   - After a restore from a data backup, the server's files do not list the backup's transactions as preceding them,
-//     so the Reader could read the files too early. accountForRestoredBackup corrects the order, for MySQL and MariaDB.
+//     so the Reader could read the files too early. accountForRestoredBackup corrects the order for the server being
+//     read, and placeRestoredFiles for any server that has files in the archive.
 
 // errBeforeReset is the reason for rejecting a file whose GTIDs the server has reused.
 var errBeforeReset = foreignBecause("it is from before a reset, after which the server used its GTIDs again")
@@ -189,8 +190,9 @@ func (a *archive) accountForRestoredBackup(ctx context.Context, s *Server) error
 	return nil
 }
 
-// placeRestoredFiles places the files of any server that was seeded from a backup. Their heads do not list its transactions, so
-// only the numbers at which the files begin show it.
+// placeRestoredFiles corrects needs and count for the files of any server that was restored from a backup. The headers
+// of those files do not list the backup's transactions, so only the numbers at which the files begin reveal the backup.
+// For example, if a replica's first file has an empty header and begins with A:101, then that file needs A:1-100.
 func (a *archive) placeRestoredFiles(ctx context.Context) error {
 	if a.kind == gtid.KindFile {
 		return nil
@@ -206,6 +208,8 @@ func (a *archive) placeRestoredFiles(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+		// Each server's files are visited from the newest to the oldest. A file without transactions shows nothing itself, so
+		// it takes over the backup of the file after it.
 		if start.IsEmpty() && later != nil && later.Before.IsEmpty() && later.ServerID == f.ServerID {
 			f.backupUntil = later.backupUntil // nothing was logged between their heads
 		} else {
@@ -225,8 +229,8 @@ func (a *archive) placeRestoredFiles(ctx context.Context) error {
 	return nil
 }
 
-// backupBefore returns the purged transactions that precede the first ones that a file's server has logged. The caller must
-// have called startingGTIDs, which sets f.opening.
+// backupBefore returns the purged transactions that precede the first ones that a file's server has logged. The caller
+// must have called startingGTIDs, which sets f.opening.
 func (a *archive) backupBefore(ctx context.Context, f *archivedFile) (*gtid.Set, error) {
 	if !f.Before.IsEmpty() {
 		return a.purgedBelow(f.Before), nil
@@ -250,8 +254,9 @@ func (a *archive) backupBefore(ctx context.Context, f *archivedFile) (*gtid.Set,
 	return a.purgedBelow(&f.contents.gtids), nil
 }
 
-// firstReplicated scans a server's first file past its own setup, such as accounts. It returns f.opening unless the
-// first transaction of another server follows numbers that the file lacks.
+// firstReplicated scans a server's first file past the server's own setup, such as accounts, to the first transaction
+// that it replicated. If the number of that transaction shows that earlier ones are not in the file, the result is that
+// scan. Otherwise it is f.opening.
 func (a *archive) firstReplicated(ctx context.Context, f *archivedFile) (*fileScan, error) {
 	result, scan := f.opening, new(fileScan)
 	var own gtid.GTID
@@ -288,8 +293,9 @@ func (a *archive) purgedBelow(set *gtid.Set) *gtid.Set {
 	return gtid.Intersect(below, a.purged)
 }
 
-// purgedInDomainBefore returns the purged transactions that lead up to a GTID of MariaDB. They are its own server's,
-// unless another's end right before it.
+// purgedInDomainBefore returns the purged transactions that lead up to a MariaDB GTID. If a purged range of the same
+// domain ends right before id, that range is the result, whichever server generated it. Otherwise the result is the
+// lower numbers of the server that generated id.
 func (a *archive) purgedInDomainBefore(id gtid.GTID) *gtid.Set {
 	for g := range a.purged.Ranges() {
 		if domainOf(g.UUID) == domainOf(id.UUID) && g.Last+1 == id.Number {

@@ -121,7 +121,8 @@ func (c *columnTracker) watches(key TableName) bool {
 	})
 }
 
-// invalidate drops a table's cached table map: after a rename of columns the next one has the same bytes.
+// invalidate drops a table's cached table map. Renaming a column does not change the bytes of a table map without
+// names, so the cache would otherwise keep returning the old names.
 func (c *columnTracker) invalidate(key TableName) {
 	if t := c.reader.watched.find([]byte(key.Schema), []byte(key.Name)); t != nil {
 		t.columns = nil

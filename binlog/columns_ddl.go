@@ -11,6 +11,10 @@ import (
 	"outbox-relay/internal/mysql/ddl"
 )
 
+// This file applies the DDL in the binlog to the tracked column layouts, so that each row gets the column names that
+// its table had when the row was written. It also tracks some unwatched tables, called shadows, because online schema
+// change tools build a copy of a table and later rename the copy to the watched name.
+
 const (
 	// flagThreadSpecific (LOG_EVENT_THREAD_SPECIFIC_F) marks a statement that used a temporary table or
 	// CONNECTION_ID(), and the statements after it in a stored program.
@@ -160,8 +164,7 @@ func (c *columnTracker) apply(e ddl.Effect) TableName {
 	return key
 }
 
-// set records a table's layout after the open transaction. An unwatched table with a known layout becomes a shadow:
-// online schema change tools build such a copy, and later rename it to the watched name.
+// set records a table's layout after the open transaction. An unwatched table with a known layout becomes a shadow.
 func (c *columnTracker) set(key TableName, layout ddl.Layout) {
 	switch {
 	case c.watches(key):

@@ -15,6 +15,10 @@ import (
 	"outbox-relay/internal/mysql/mysqlconn"
 )
 
+// If the binlog has no column names, they must come from information_schema. But that shows today's columns, and the
+// Reader may be at a row from before an ALTER TABLE. So a lookup also scans the unread binlog for DDL (see ddlScan),
+// and undoes that DDL on today's columns. If the DDL cannot be undone, the lookup fails instead of guessing.
+
 const (
 	// lookupTimeout bounds one statement of a lookup, which can wait for an ALTER that waits for a long transaction.
 	lookupTimeout = 30 * time.Second

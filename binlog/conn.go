@@ -21,7 +21,7 @@ const queryTimeout = mysqlconn.DefaultTimeout
 type Conn mysqlconn.Conn
 
 // Dial connects, authenticates and pins the session settings. It blocks for at most l.Timeout (10 s by default), also
-// on a frozen server, and returns early when ctx ends. The connection is closed when ctx ends.
+// if the server hangs, and returns early when ctx ends. The connection is closed when ctx ends.
 func Dial(ctx context.Context, l Login) (*Conn, error) {
 	c, err := mysqlconn.Dial(ctx, l)
 	return (*Conn)(c), err

@@ -19,6 +19,9 @@ import (
 	"outbox-relay/internal/mysql/servercheck"
 )
 
+// This file asks a server about its binlog. The first part reads its settings and GTID sets (Server). The second lists
+// its binlog files and reads their events with SQL, which needs no dump.
+
 // Server holds the settings and state of a MySQL server that decide whether, and from where, it can be read.
 type Server struct {
 	Address        string

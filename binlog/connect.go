@@ -141,7 +141,8 @@ func (r *Reader) connectTo(ctx context.Context, l Login) error {
 	r.dump.packets.Timeout = min(firstReadTimeout<<min(r.retry.failures-1, 10), maxReadTimeout)
 	r.metrics.connects.Inc()
 
-	// A relay counts as ready once it is connected. If it then stopped without the columns, later DDL could hide them.
+	// The columns are looked up before the status says Connected, because a relay counts as ready from then on. If it were
+	// stopped before it had the columns, later DDL could make them impossible to find.
 	r.columns.connected()
 	if r.columns.lookupDue {
 		r.setStatus(func(s *Status) { s.LookingUpColumns = true })
@@ -199,7 +200,9 @@ func (r *Reader) acceptServer(ctx context.Context, c *Conn) (*Server, *monitor, 
 		return nil, nil, fmt.Errorf("identifying the server at %s: %w", s.Address, err)
 	}
 
-	checked := *s // comparePosition may refresh s.Executed, but the filter gate needs a set older than the report
+	// The filter gate admits what the server had executed before its filters were checked. comparePosition may refresh
+	// s.Executed, so the gate gets a copy from before that.
+	checked := *s
 	change, err := r.comparePosition(ctx, c, s, report)
 	if err != nil {
 		return nil, nil, err
@@ -286,7 +289,7 @@ func (r *Reader) prepareDump(c *Conn) error {
 	if err := c.prepareDump(r.opts.Heartbeat, r.replica.String()); err != nil {
 		return err
 	}
-	if !r.opts.Allowed() { // checked again: this process or the server may have been frozen while connecting
+	if !r.opts.Allowed() { // checked again: this process or the server may have been suspended while connecting
 		return errNotAllowed
 	}
 	return nil

@@ -14,6 +14,10 @@ import (
 	"outbox-relay/internal/support/quote"
 )
 
+// A server can accept a dump and still not deliver the outbox rows, for example because it filters a table or has
+// stopped replicating. This file runs the checks of package servercheck, at each connect and for the monitor. It turns
+// their findings into a halt, a rank among the servers, or a warning in the status.
+
 // notPrimaryError is a read-only server where only the primary may be read. It is transient.
 type notPrimaryError struct{ address string }
 

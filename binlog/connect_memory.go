@@ -139,7 +139,7 @@ func (m *serverMemory) updateForgotten(s *Server, read *gtid.Set, change positio
 	m.Forgotten.Subtract(gtid.Minus(generatedBy(s.UUID), s.Executed)) // a rebuilt server assigns these again
 }
 
-// markOwnAsErrant notes that the replica's own transactions are errant, apart from those that may have carried rows.
+// markOwnAsErrant counts all GTIDs of a replica as errant, including future ones, apart from those in mayHaveRows.
 func (m *serverMemory) markOwnAsErrant(replica gtid.UUID, mayHaveRows *gtid.Set) {
 	m.addErrant(gtid.Minus(generatedBy(replica), mayHaveRows))
 }
@@ -154,7 +154,8 @@ func (m *serverMemory) addErrant(errant *gtid.Set) {
 	m.Errant = errant
 }
 
-// unmarkErrant notes that a transaction carried outbox rows: the application writes to the server that generated it.
+// unmarkErrant is called for a transaction with outbox rows. If g counted as errant, the application evidently writes
+// to the server that generated it, so none of that server's GTIDs count as errant any more.
 func (m *serverMemory) unmarkErrant(g gtid.GTID) {
 	if !m.Errant.Contains(g) {
 		return
@@ -182,7 +183,7 @@ func (m *serverMemory) noteFilter(server gtid.UUID, rules servercheck.Rules) {
 }
 
 // filteredEarlier returns the unread transactions from which an earlier filter on s may have removed rows. s must have
-// no filter now.
+// no filter now. The first call after the filter's removal records those transactions in Filtered.
 func (m *serverMemory) filteredEarlier(s *Server, read *gtid.Set) *gtid.Set {
 	m.mu.Lock()
 	defer m.mu.Unlock()

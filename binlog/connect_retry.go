@@ -65,7 +65,8 @@ func (s *retryState) noteRefusal(address string, err error) bool {
 	}
 	pause := refusalTime
 	if source.Reason == ReasonPurged && time.Since(s.refusals[address].until) > refusalTime {
-		// The purge came after the comparison, and may have taken only the sample. The next connect compares again.
+		// The server purged a binlog between comparePosition and the dump. That file may have held only the sample, which the
+		// dump requests again but can do without. So the first such refusal causes no pause before the next comparison.
 		pause = 0
 	}
 	s.refusals[address] = refusal{source, time.Now().Add(pause)}
@@ -88,8 +89,9 @@ func (s *retryState) startOver() {
 	}
 }
 
-// deferIfUnhealthy returns an error if a healthier server than this one is known or may yet be found. So an unhealthy server is
-// accepted only after all servers have been tried, and only if none of the others was better.
+// deferIfUnhealthy returns an error if a healthier server than this one is known or may yet be found, and then
+// remembers this server in fallbacks. So an unhealthy server is accepted only after all servers have been tried, and
+// only if none of the others was better.
 func (s *retryState) deferIfUnhealthy(server *Server, report *servercheck.Report) error {
 	own := rank(report)
 	better := own > servercheck.Warning && !s.rotation.All()

@@ -11,9 +11,11 @@ import (
 	"outbox-relay/internal/problem/loss"
 )
 
-// This file describes the unread rows that a skip or a policy may pass, and bounds their commit times.
+// When an operator or a policy skips a halt, the Reader may leave outbox rows unread. This file describes those rows as
+// a loss.Loss, with a range of commit times that tells a later repair which rows to check. A range that is too narrow
+// would make the repair miss rows, so a bound that is not certain is left zero.
 
-// reportLoss reports that the Reader passes rows unread. A Reader that only scans passes none.
+// reportLoss tells the caller that the Reader may be skipping rows. It does nothing if l is nil, or in a scanner.
 func (r *Reader) reportLoss(l *loss.Loss) {
 	if l != nil && !r.isScanner {
 		r.rowless.nextMayHaveRows = true
@@ -37,7 +39,8 @@ func (r *Reader) reportStatementLoss() {
 		" has a statement-format write, whose rows are not in the binlog (source.on_statement_write: ignore)"))
 }
 
-// lastCommit returns when the last transaction that was read committed; zero if that is unknown.
+// lastCommit returns when the last transaction that was read committed, or zero if that is unknown. It serves as a
+// lower bound for the transactions that follow in the binlog.
 func (r *Reader) lastCommit() time.Time {
 	if !r.gtids.hasSample() {
 		return time.Time{}
@@ -45,8 +48,8 @@ func (r *Reader) lastCommit() time.Time {
 	return time.UnixMicro(r.gtids.location.Micros)
 }
 
-// commitLowerBound returns lastCommit if the unread transactions are known to follow that commit, and otherwise zero.
-// They need not follow it if they come from another server, or lie between transactions that were read.
+// commitLowerBound returns a time before which none of the unread transactions committed, or zero if none is known.
+// That time is lastCommit, unless the transactions come from another server or lie between transactions that were read.
 func (r *Reader) commitLowerBound(unread *gtid.Set) time.Time {
 	for g := range unread.Ranges() {
 		if !sameOrigin(g.UUID, r.gtids.location.Last.UUID) {
@@ -59,7 +62,8 @@ func (r *Reader) commitLowerBound(unread *gtid.Set) time.Time {
 	return r.lastCommit()
 }
 
-// commitUpperBound returns when the oldest binlog was begun if the purged transactions precede it, and otherwise zero.
+// commitUpperBound returns a time by which all the purged transactions had committed, or zero if none is known. That
+// time is the creation of the server's oldest binlog, provided that the header of that file lists the transactions.
 func (c *Conn) commitUpperBound(ctx context.Context, s *Server, purged *gtid.Set) time.Time {
 	files, err := c.listedBinlogs(ctx)
 	if err != nil {
@@ -106,8 +110,12 @@ func (r *Reader) describeUnread(err error) {
 	}
 }
 
-// divergedError describes a server that lacks the lost part of what was read, or has other transactions in its place.
-// A replica that was promoted too early still has all its own rows in its binlog. Any other server may not.
+// divergedError returns the halt for a server that does not have lost, which is a part of the position read. The halt
+// gets a possible loss (Unread) in two cases. The server may reuse the lost GTIDs, so its binlog was reset or restored,
+// or it shares no transaction with the position.
+//
+// Otherwise the server looks like a replica that was promoted too early. Such a server still has all its own rows in
+// its binlog, so continuing there skips nothing.
 func divergedError(s *Server, report *servercheck.Report, read, lost *gtid.Set) *SourceError {
 	e := &SourceError{
 		Reason: ReasonDiverged, Lost: lost, Hint: hintDiverged, writable: !s.ReadOnly,

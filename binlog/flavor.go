@@ -16,14 +16,17 @@ import (
 type flavor interface {
 	// align makes the sets of s comparable with the Reader's position.
 	align(ctx context.Context, c *Conn, s *Server) error
-	// replaced returns the part of the position that the server seems to have, but has lost.
+	// replaced returns the part of the position that the server's GTID sets include although the server has lost it, as
+	// when the server has reused those GTIDs for other transactions.
 	replaced(ctx context.Context, c *Conn, s *Server, report *servercheck.Report) (*gtid.Set, error)
 	// startDump requests the binlog after the Reader's position.
 	startDump(ctx context.Context, c *Conn, s *Server) error
 	// beginTx opens a transaction at its first event.
 	beginTx(ev *wire.Event) error
-	// extraNumbers returns the numbers that the open transaction covers besides its GTID: its other bytes, or the sequence
-	// numbers that MariaDB left out before it. It is called once, at the end of a transaction with hasExtraNumbers.
+	// extraNumbers returns the numbers that the open transaction adds to the position besides its GTID, so that they do
+	// not look unread. With file offsets those are its other bytes. On MariaDB, if server 2 logs 0-2-7 and then 0-2-10,
+	// the second transaction also adds 0-2-8 and 0-2-9, whose numbers other servers used. The call may advance the
+	// flavor's state, so it is made once, at the end of a transaction with hasExtraNumbers.
 	extraNumbers() gtid.Range
 	// otherEvent handles a FORMAT_DESCRIPTION, PREVIOUS_GTIDS or INCIDENT.
 	otherEvent(ev *wire.Event) error
@@ -95,8 +98,9 @@ func (r *Reader) openTx(ev *wire.Event, id gtid.GTID) error {
 	return nil
 }
 
-// addWithoutRows adds numbers that carry no rows to the position. Those that the Reader has already are left out of the
-// next result, because they may belong to a prepared XA branch.
+// addWithoutRows adds numbers that carry no rows to the Reader's position and to the next result. Numbers that the
+// Reader has already are left out of that result, because they may be the PREPARE of an XA branch, which the caller's
+// position must not gain before the branch ends.
 func (r *Reader) addWithoutRows(numbers *gtid.Set) {
 	if r.gtids.seen.ContainsSet(numbers) {
 		return

@@ -254,8 +254,9 @@ func (f *fileFlavor) canChangeOver() bool {
 	return f.gtidFile != 0 && f.allGTIDs && reached(f.next.Number) && !f.reader.gtids.seen.Contains(f.next)
 }
 
-// changeOver ends the dump, so that the next one is by GTID. The caller's position gains every byte instead of losing
-// those it has, so whatever it has passed stays passed.
+// changeOver ends the dump, so that the next one is by GTID. The offsets are not removed from the caller's position,
+// because the transactions that they name would then count as unread. Instead, that position gains every possible
+// offset, and its text then omits them.
 func (f *fileFlavor) changeOver() {
 	r := f.reader
 	r.pending.add(gtid.Range{UUID: f.next.UUID, Tag: f.next.Tag, First: 1, Last: gtid.MaxNumber})

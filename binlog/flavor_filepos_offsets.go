@@ -14,6 +14,10 @@ import (
 	"outbox-relay/internal/problem"
 )
 
+// Without GTIDs, a position is the set of binlog bytes that were read. The same file name and offset mean other
+// transactions on another server or after a reset, and the server would not notice. So a position also records its
+// server and its file's creation time (tieToBinlog), which each connect verifies (hasOffsets).
+
 var errNoBinlog = errors.New("the server lists no binlog")
 
 // binlogState is a server's binlog at one moment.

@@ -167,7 +167,7 @@ func (f *mariaDBFlavor) firstFile(ctx context.Context, c *Conn, s *Server) (stri
 	return file, before, err
 }
 
-// ensureEntry returns the entry of logged for a domain and server, which it adds if needed.
+// ensureEntry returns the index in logged for a domain and server, and adds an entry if there is none.
 func (f *mariaDBFlavor) ensureEntry(u gtid.UUID) int {
 	for i := range f.logged {
 		if f.logged[i].UUID == u {
@@ -238,6 +238,7 @@ func (f *mariaDBFlavor) checkJump(last int64) error {
 		}
 	}
 
+	// The server has used this number, or a higher one, earlier in its binlog.
 	if id.Number <= last && newest <= last {
 		halt := &SourceError{
 			Reason: ReasonGTIDOrder,
@@ -281,8 +282,11 @@ func (f *mariaDBFlavor) mismatchBefore(id gtid.GTID, logged, read int64) (mismat
 
 func (f *mariaDBFlavor) extraNumbers() gtid.Range { return f.jumped }
 
-// otherEvent halts at an incident after the position. An incident has no GTID, so the operator skips it by removing the
-// file from coordinates that lie right before it. The dump ends once more if these have yet to reach the caller.
+// otherEvent halts at an incident after the position, and notes each start of the server.
+//
+// A MariaDB incident has no GTID that a skip could add to the position. Instead, a skip removes the file name from the
+// checkpoint's coordinates, which must lie right before the incident. So when the Reader first meets an incident, it
+// only ends the dump, which makes Next return those coordinates. It halts when the next dump meets the incident again.
 func (f *mariaDBFlavor) otherEvent(ev *wire.Event) error {
 	r, place := f.reader, &f.reader.gtids.location
 	switch {

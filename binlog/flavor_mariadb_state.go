@@ -15,6 +15,10 @@ import (
 	"outbox-relay/internal/mysql/servercheck"
 )
 
+// MariaDB has neither gtid_executed nor gtid_purged. This file derives both sets from its GTID state and the headers of
+// its files. It also handles the two cases in which the binlog disagrees with that state: a crash has left half a
+// transaction in a file (errTornFile), or the server has transactions that it never logged (followsUnlogged).
+
 // readMariaDBState fills in the parts of s that MariaDB has no variables for. In particular, it has no gtid_purged, so
 // the list at the head of its oldest binlog takes that place.
 func (c *Conn) readMariaDBState(ctx context.Context, s *Server) (err error) {

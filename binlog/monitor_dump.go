@@ -10,6 +10,10 @@ import (
 	"outbox-relay/internal/support/backoff"
 )
 
+// A running dump can leave out rows without reporting an error. This file has three guards against that: filterGate for
+// a replication filter that is set during the dump, dumpReview for a purge or a reset, and checkAllSent for
+// transactions that the server skips at the start.
+
 // gateInterval is the minimum time between two checks of the gate. It bounds both the load on a replica and the delay
 // that the gate adds to a row.
 const gateInterval = 20 * time.Millisecond

@@ -60,8 +60,8 @@ type Options struct {
 	// Retired are unwatched tables whose inserts are reported.
 	Retired []RetiredTable
 
-	// SchemaChanged, if not nil, reports each DDL statement on any table, before Next returns it. It must not block.
-	// Tables may then be empty.
+	// SchemaChanged, if not nil, is called for each DDL statement on any table, before Next returns its transaction. It
+	// must not block. Tables may then be empty.
 	SchemaChanged func(SchemaChange)
 	// CatchUps list the transactions that are read again for a single table. An entry for an unwatched table is ignored.
 	CatchUps []CatchUp
@@ -93,7 +93,8 @@ type Options struct {
 	// Reader disconnects, and reads the transaction again once Allowed returns true. It must not block.
 	ReserveSpool func(size int64) bool
 
-	// Lost, if not nil, reports that unread rows may be passed, before Next returns anything later. It must not block.
+	// Lost, if not nil, is called when the Reader may have skipped rows, before Next returns anything later. It must not
+	// block. It is unrelated to Transaction.Lost, which is about transactions that were read.
 	Lost func(loss.Loss)
 	// BeforeWait, if not nil, is called before each wait for the server, so that the caller can flush its batch.
 	BeforeWait func()
@@ -172,7 +173,7 @@ type Status struct {
 	// Stale says why the server receives no new transactions, such as stopped replication; empty if it does. The
 	// server is still read because no better one is available, but reaching the end of its binlog proves nothing.
 	Stale string
-	// Idle qualifies Stale: the server is read-only and has no source, like a primary that was frozen to be drained.
+	// Idle qualifies Stale: the server is read-only and has no source, like a former primary that is being drained.
 	Idle bool
 	// ReplicaDelay is how far the server lags behind its own source; 0 for a primary, or if it is unknown.
 	ReplicaDelay time.Duration
@@ -318,7 +319,7 @@ func (r *Reader) Close() error {
 //   - Only transactions without watched rows. They let the checkpoint of an idle outbox follow a busy server.
 //   - No transaction. The result then only reports CaughtUp or Lost, or passes on a heartbeat.
 //
-// Next fails when ctx ends (promptly, even on a frozen server), with ErrFenced, with a *SourceError from the stream or
+// Next fails when ctx ends (promptly, even if the server hangs), with ErrFenced, with a *SourceError from the stream or
 // from every address in a row, or with a permanent *ConnectError from every address before the first connect. After a
 // *SourceError with Retry or a *ConnectError, Next may be called again.
 //
@@ -366,6 +367,9 @@ func (r *Reader) Next(ctx context.Context) (*Transaction, error) {
 
 		tx, err := r.readEvents()
 		if err == nil {
+			// A replica's own transactions are assumed to have no outbox rows, so that a failover may lose them (errant
+			// transactions). If this one is among them, the assumption was wrong for its server. Errant is usually nil unless a
+			// replica has been read.
 			if r.servers.Errant != nil && tx.HasRows {
 				r.servers.unmarkErrant(tx.GTID)
 			}
@@ -422,7 +426,7 @@ func (r *Reader) classifyRead(err error) error {
 		}
 	case errors.Is(err, rowbuf.ErrSpoolDisk):
 		return r.spoolDiskHalt(err)
-	// A cut connection leaves incomplete data, which is no sign of damage. ErrSpoolTaken is transient too.
+	// A broken connection leaves incomplete data, which is no sign of damage. ErrSpoolTaken is transient too.
 	case r.dump.packets.Failed, errors.Is(err, rowbuf.ErrSpoolTaken):
 		return err
 	case isTruncation(err) && r.noteTornFile():
@@ -513,7 +517,8 @@ func (r *Reader) disconnect(err error) {
 	if r.dump.monitor != nil {
 		if why := r.dump.monitor.stop(); why != nil && err != nil {
 			err = why
-			if !errors.Is(why, mysqlconn.ErrOtherServer) { // that one can repeat at once, so it keeps the backoff
+			// Restarting the rotation also ends the backoff. ErrOtherServer can repeat at once, so it must keep the backoff.
+			if !errors.Is(why, mysqlconn.ErrOtherServer) {
 				r.retry.rotation.Restart()
 			}
 		}
@@ -560,6 +565,7 @@ func (r *Reader) waitToConnect(ctx context.Context) error {
 // beforeRead is called before each wait for the server.
 func (r *Reader) beforeRead() {
 	r.opts.BeforeWait()
+	// The latest transaction cannot be the sample, so another time must be kept as the start of a possible gap.
 	if !r.current.originalTime {
 		r.offerReplicatedTime()
 	}

@@ -15,7 +15,7 @@ import (
 // For example, if A:7 and A:8 wrote other tables and A:9 inserted outbox rows, Ranges is A:7-9 and GTID is A:9.
 type Transaction struct {
 	// Ranges are the GTIDs that the position gains once the rows of this result and of all earlier results are published.
-	// Ranges is empty only if the result merely reports CaughtUp or Lost.
+	// Ranges is empty if the result merely reports CaughtUp or Lost, or passes on a heartbeat.
 	Ranges []gtid.Range
 	// Lost are transactions of earlier results that the server does not have. They must leave the position before it gains
 	// Ranges. Lost is nil except under Options.ContinueDiverged, for transactions without outbox rows, and for a deleted

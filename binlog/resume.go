@@ -435,8 +435,8 @@ func mayReuseGTIDs(s *Server, report *servercheck.Report, set *gtid.Set) bool {
 
 // applyPositionChange adjusts the position as comparePosition has decided, and reports the possible losses.
 func (r *Reader) applyPositionChange(s *Server, change positionChange) {
-	// Remember which errant transactions leave the position, so that a later connect can restore them. updateForgotten needs
-	// the position from before the change.
+	// Remember which errant transactions leave the position, so that a later connect can restore them. updateForgotten
+	// needs the position from before the change.
 	r.servers.updateForgotten(s, r.gtids.seen, change)
 	if change.resetLoss != nil {
 		// Report the possible loss, and forget the file, the offset and the sample of the old binlog.

@@ -16,8 +16,7 @@ import (
 	"outbox-relay/internal/problem/loss"
 )
 
-// This file keeps the Reader from missing transactions when it resumes, and explains why a server refuses to send a
-// binlog.
+// This file keeps a new dump from silently leaving out transactions, and explains why a server refuses to send one.
 //
 // With MySQL GTIDs, the server chooses the file at which a dump starts. It can choose too late a file, and then leaves
 // out unread transactions without any error. The Reader prevents that as follows:
@@ -26,7 +25,8 @@ import (
 //  3. The next startDump requests the dump with positionForFile(startFile), and clears both fields.
 //  4. That dump repeats transactions that were already read. skipResentEvent ignores their events.
 //
-// With MariaDB and with file offsets, the Reader chooses the file itself. The rest of this file serves all flavors.
+// With MariaDB and with file offsets, the Reader chooses the file itself, so steps 1 to 3 are not needed. It may still
+// start before its position, and then needs step 4 too.
 
 // Place holds a reader's coordinates in one server's binlog. The zero value means that they are unknown.
 type Place struct {
@@ -56,7 +56,8 @@ func (r *Reader) firstUnreadFile(ctx context.Context, c *Conn, s *Server) (strin
 
 	pos := location.Position
 	for file := location.File; file != ""; file = c.fileAfter(ctx, file) {
-		// A file that exists has at least its header events. So only a read from the start can show that there is no file.
+		// fileAfter may guess a name, so the loop must notice a file that does not exist. A real file has header events, so a
+		// read from its start that yields nothing shows that. A read from a later offset may simply be at the file's end.
 		empty := pos <= wire.FileStart
 		for e, err := range c.events(ctx, file, pos) {
 			if mysqlconn.Refused(err) {
@@ -154,7 +155,8 @@ func (c *Conn) explainRemovedFiles(ctx context.Context, err error) error {
 		return err
 	}
 
-	// firstOnDisk is the first file that is still on the disk. It is 0 if no file was removed, and -1 if no such file is listed.
+	// firstOnDisk is the first file that is still on the disk. It is 0 if no file was removed, and -1 if no such file is
+	// listed.
 	files, _ := c.binlogs(ctx)
 	firstOnDisk := slices.IndexFunc(files, func(f binlogFile) bool { return f.size > 0 })
 	if firstOnDisk <= 0 {
@@ -282,7 +284,9 @@ func (r *Reader) skipResentEvent(ev *wire.Event) error {
 // endResentTx ends a transaction that was received again. It does not reset the Reader's count of failures, because
 // every connection might fail right after the same resent transaction.
 func (r *Reader) endResentTx() {
-	// Make sure that the position has the whole transaction, because a skip by an operator adds only its GTID.
+	// With file offsets or on MariaDB, a transaction covers more numbers than its GTID (see flavor.extraNumbers). If an
+	// operator has skipped the transaction, the position has only the GTID, and the other numbers would look unread
+	// forever.
 	if g := &r.current; g.hasExtraNumbers {
 		r.addWithoutRows(setOf(single(g.gtid), r.flavor.extraNumbers()))
 	} else if !r.gtids.seen.Contains(g.gtid) {

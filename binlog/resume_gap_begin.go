@@ -86,8 +86,8 @@ func (m *serverMemory) replicatedTimeAtLocked(p *gtid.Set) *replicatedTime {
 // 12:00, the result is 12:00. Without a sample, the result is 12:05 if server A was seen at exactly A:1-100 at 12:05.
 func (r *Reader) gapStartTime(ctx context.Context, c *Conn, s *Server, unread *gtid.Set) time.Time {
 	seen, m := r.gtids.seen, &r.servers
-	// commitLowerBound returns the sample's time if all unread transactions come after the sample, from the same server, and
-	// otherwise zero. interiorGaps returns the unread transactions that precede one that was read, such as A:5 for the
+	// commitLowerBound returns the sample's time if all unread transactions come after the sample, from the same server,
+	// and otherwise zero. interiorGaps returns the unread transactions that precede one that was read, such as A:5 for the
 	// position A:1-4:6-9. Those may be older than every candidate. begin is zero if there are any, and so is the result.
 	if begin := r.commitLowerBound(unread); !begin.IsZero() || !interiorGaps(seen, unread).IsEmpty() {
 		return begin

@@ -66,8 +66,7 @@ func (r *Reader) compareSample() error {
 		return errSampleDiffers
 	}
 
-	// The Reader reports that it has caught up only if announced is false. The connect has set announced to suppress that
-	// report until the sample is verified.
+	// connectTo has set announcedCaughtUp to hold back the report of CaughtUp until the sample is verified.
 	r.dump.announcedCaughtUp = false
 	return nil
 }

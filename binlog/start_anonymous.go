@@ -15,8 +15,8 @@ import (
 )
 
 // A transaction without a GTID is called anonymous. A dump by GTID starts in the last file that has no unread GTID
-// before it, so it silently passes the files from before a switch to GTIDs. A search for a time must not count those
-// files, and a Reader that passes them must report a possible loss.
+// before it, so it silently skips the files from before a switch to GTIDs. A search for a time must not count those
+// files, and a Reader that skips them must report a possible loss.
 
 // dumpStart returns the file in which a dump from a position starts.
 func (c *Conn) dumpStart(ctx context.Context, position *gtid.Set) (string, error) {
@@ -27,7 +27,7 @@ func (c *Conn) dumpStart(ctx context.Context, position *gtid.Set) (string, error
 	return file, err
 }
 
-// anonymousUntil returns the time up to which a dump from a position passes anonymous rows, or 0 if it passes none.
+// anonymousUntil returns the time up to which a dump from a position skips anonymous rows, or 0 if it skips none.
 // That is the creation time of the file after the last one with such rows. Files without rows do not count, because a
 // new server often gets its accounts and tables before its GTIDs.
 func (c *Conn) anonymousUntil(ctx context.Context, s *Server, position *gtid.Set) (seconds uint32, _ error) {
@@ -63,7 +63,7 @@ func (c *Conn) anonymousUntil(ctx context.Context, s *Server, position *gtid.Set
 	return 0, nil
 }
 
-// anonymousBeside reports whether a dump from a position passes the file of the last transaction read, and that file
+// anonymousBeside reports whether a dump from a position skips the file of the last transaction read, and that file
 // also has an anonymous transaction, as it can under gtid_mode=OFF_PERMISSIVE.
 func (c *Conn) anonymousBeside(ctx context.Context, s *Server, position *gtid.Set, last gtid.GTID) (bool, error) {
 	start, err := c.dumpStart(ctx, position)

@@ -64,6 +64,8 @@ func (c *Conn) restoredBackup(ctx context.Context, s *Server) (b restoredBackup,
 		}
 		from.AddSet(c.oldestHead(ctx, s))
 	}
+	// If the position before the oldest file already has later transactions than the backup, the backup precedes all
+	// files.
 	if b.continuedIn(from) {
 		return restoredBackup{}, nil
 	}
@@ -137,8 +139,9 @@ func (b restoredBackup) continuedIn(position *gtid.Set) bool {
 // setupBytes is how much a new replica may log itself, such as accounts or a heartbeat, before it replicates.
 const setupBytes = 16 << 20
 
-// continuedBy reports whether the first transaction that the binlog has of a server follows a backup. Once a MariaDB
-// replica has logged it, only the numbers that it leaves out of its domain show that there was one.
+// continuedBy reports whether first, which is the binlog's first transaction of some server, continues where a backup
+// ends. before is the position up to first. A MariaDB replica does not count a backup as purged once it has logged
+// first, so there the backup shows only as a jump in the sequence numbers of the domain.
 func (b restoredBackup) continuedBy(first gtid.GTID, before *gtid.Set) bool {
 	if first.UUID.Kind() == gtid.KindMariaDB {
 		return first.Number > newestByDomain(before)[domainOf(first.UUID)].Number+1

@@ -17,6 +17,11 @@ import (
 	"outbox-relay/internal/support/backoff"
 )
 
+// A start at latest cannot simply take the end of the binlog. That position may have passed rows which the relay still
+// needs, in two ways:
+//   - An XA branch is prepared before the position and commits after it. Its rows are in the PREPARE (see startFinder).
+//   - A transaction is in the binlog but not yet committed, so a snapshot would not see its rows (see awaitVisible).
+
 const (
 	// xaWait is how long a start at latest waits for branches that are already prepared.
 	xaWait = 10 * time.Second
@@ -28,7 +33,7 @@ const (
 	namedBranches = 20
 )
 
-// startFinder finds the position for FirstPosition. This file has the hardest case, which is a start at latest.
+// startFinder finds the position for FirstPosition.
 //
 // gtid_executed contains the PREPAREs of pending XA branches. A Reader that started there would see an XA COMMIT
 // without having read its rows. So the position is taken at a moment when no branch is prepared. Failing that, the
@@ -68,8 +73,9 @@ func (f *startFinder) latestPosition(ctx context.Context, c *Conn, s *Server) (*
 // quietMoment returns gtid_executed at a moment when no branch was prepared. If it finds no such moment, it returns the
 // first set that it read.
 //
-// A branch that was prepared in the set and is not listed afterwards has ended, so the GTID of its end is executed. If
-// the next poll returns the same set, that GTID is in the set too.
+// It is not enough to read the set and then see no prepared branch. A branch that is prepared in the set could commit
+// between the two queries, and the set would then have its PREPARE without its XA COMMIT. But that XA COMMIT would add
+// a GTID to gtid_executed. So if the next poll returns the same set, every branch in the set has also ended in it.
 func quietMoment(ctx context.Context, c *Conn) (set *gtid.Set, quiet bool, err error) {
 	var first, before *gtid.Set
 	for poll := range quietPolls {
@@ -237,8 +243,9 @@ func parseRecovered(row []string) (event.XABranch, error) {
 
 const (
 	visiblePause = 10 * time.Millisecond
-	// commitRounds is how often MySQL's count of ongoing commits must fall before all commits that were under way at first
-	// count as finished. MySQL commits in binlog order, and a commit group waits in at most two queues.
+	// commitRounds is how often MySQL's count of ongoing commits must fall before the commits that were under way at first
+	// count as finished. MySQL commits in binlog order, and a commit group waits in at most two queues, so only a few
+	// groups can finish ahead of those commits. The value is no exact bound; it leaves a margin above those few.
 	commitRounds = 10
 	// pollsPerLook is the number of polls between two calls of onlyCheckpoints. Nearly every wait ends before the first.
 	pollsPerLook = 100

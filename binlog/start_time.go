@@ -9,6 +9,11 @@ import (
 	"outbox-relay/binlog/gtid"
 )
 
+// This file finds the position at a time. The binlog has no index by time, so a binary search over the creation times
+// of its files picks a file, and a scan from the head of that file finds the transaction. Two things could make the
+// result too late, and so skip rows. A file's creation time can be misleading (see seek), and the binlog may not reach
+// back to the time at all (see headReaching).
+
 // PositionAt returns the position before the first transaction that committed at t or later. It usually reads up to
 // one binlog file. If that time is purged, the error is a *SourceError.
 func (c *Conn) PositionAt(ctx context.Context, s *Server, t time.Time) (*gtid.Set, error) {
@@ -132,10 +137,11 @@ func (c *Conn) headBefore(ctx context.Context, s *Server, t time.Time) (*fileHea
 		return nil, err
 	}
 
-	// If all of the server's files are too new, the archive may have an older one. A position of file offsets always has
-	// purged bytes, because its numbers begin before binlog.000001, so there the file's number decides.
+	// A position of file offsets always has purged bytes, because its numbers begin before binlog.000001. So there only
+	// the file's number shows whether anything was purged.
 	hasFirstFile := s.Purged.Kind() == gtid.KindFile && binlogNumber(file) <= 1
 	purged := !s.Purged.IsEmpty() && !hasFirstFile
+	// If all of the server's files are too new, the archive may have an older one.
 	if !found && purged {
 		if head, err := c.archiveHeadBefore(ctx, s, t); head != nil || err != nil {
 			return head, err

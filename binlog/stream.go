@@ -12,6 +12,10 @@ import (
 	"outbox-relay/internal/support/quote"
 )
 
+// This file has the Reader's main loop, which turns the events of a dump (the stream that a server sends to a replica)
+// into results of Next. The position must not pass unread rows unnoticed. So a transaction joins the position only at
+// its last event, and an event that could hide rows halts the Reader unless a policy covers it.
+
 // readEvents handles the events of the dump until there is a result for Next to return, or the connection ends.
 func (r *Reader) readEvents() (*Transaction, error) {
 	if r.dump.archive != nil {
@@ -30,8 +34,7 @@ func (r *Reader) readEvents() (*Transaction, error) {
 			return r.emitPending(), nil
 		}
 
-		// Transactions without watched rows are collected while more events are buffered, and returned before a read that may
-		// block.
+		// Transactions without watched rows are returned in batches, so that writes to other tables cost the caller little.
 		if !r.current.open && r.shouldEmitPending() {
 			return r.emitPending(), nil
 		}
@@ -219,6 +222,7 @@ func (r *Reader) handleHeartbeat(ev *wire.Event) (*Transaction, error) {
 		if err != nil {
 			return nil, fmt.Errorf("%w: %w", wire.ErrCorrupt, err)
 		}
+		// Comparing first saves an allocation while the file stays the same.
 		if string(hb.File) != r.dump.file {
 			r.dump.file = string(hb.File)
 		}
@@ -229,7 +233,8 @@ func (r *Reader) handleHeartbeat(ev *wire.Event) (*Transaction, error) {
 	if r.current.open {
 		return nil, nil
 	}
-	if r.reachedTarget() { // before that, the transaction that failed is still to come
+	// An idle server counts as a recovery only after the backlog, which may still hold the transaction that failed.
+	if r.reachedTarget() {
 		r.clearFailures()
 	}
 
@@ -274,11 +279,12 @@ func (r *Reader) incidentHalt(body []byte, id, at string) error {
 }
 
 // commit ends the open transaction and adds it to the position. It returns the result for Next if there are rows.
-// Otherwise it returns nil, and the transaction waits in r.pending. A rollback ends here too, because its GTID is used.
+// Otherwise it returns nil, and the transaction waits in r.pending. A rollback ends here too, because it has a GTID.
 func (r *Reader) commit(rows *rowbuf.Log) *Transaction {
 	g := &r.current
 	r.gtids.seen.Add(g.gtid)
 	r.pending.add(single(g.gtid))
+	// With file offsets or on MariaDB, the position would otherwise keep a hole that looks like an unread transaction.
 	if g.hasExtraNumbers {
 		r.pending.add(r.addExtraNumbers())
 	}
@@ -367,6 +373,7 @@ func (r *Reader) flushMetrics() {
 // emitRows returns the pending transactions as a result, with the rows of the one that has just committed.
 func (r *Reader) emitRows(rows *rowbuf.Log) *Transaction {
 	t := r.takePending()
+	// This transaction has rows, so the run of transactions without rows starts again.
 	r.rowless.reset()
 	t.GTID = r.current.gtid
 	t.HasRows, t.Alone = true, !r.current.changedNonOutbox
@@ -384,7 +391,8 @@ func (r *Reader) caughtUp() bool {
 	return r.dump.packets != nil && !r.dump.packets.Ready() && r.reachedTarget()
 }
 
-// reachedTarget reports whether the Reader has read everything that the server had executed at connect.
+// reachedTarget reports whether the Reader has read everything that the server had executed at connect. Once that is
+// so, it clears the target, so that later calls need not compare the sets.
 func (r *Reader) reachedTarget() bool {
 	if r.gtids.target != nil && r.gtids.seen.ContainsSet(r.gtids.target) {
 		r.gtids.target = nil

@@ -9,6 +9,10 @@ import (
 	"outbox-relay/internal/mysql/ddl"
 )
 
+// A table can get its rule after the relay has already read past its first rows, for example after a rename. The relay
+// then reads those transactions again, which is called a catch-up. The other tables' rows and DDL in them were handled
+// the first time and must not be handled twice, so each table has its own start position until the catch-up ends.
+
 // CatchUp describes transactions that are read again for one table, which had no rule when they were first read.
 type CatchUp struct {
 	Table TableName

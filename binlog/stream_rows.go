@@ -38,6 +38,7 @@ func (r *Reader) handleTableMap(ev *wire.Event) error {
 
 	m := tableMap{id: id}
 	var found *watchedTable
+	// A transaction that only saves the checkpoint must be recognized, or it would cause another save.
 	if !r.own.empty() && r.own.find(schema, table) != nil {
 		r.current.wroteOwn = true // even if a watched pattern matches it
 	} else {
@@ -173,6 +174,7 @@ func (r *Reader) keepRows(ev *wire.Event, table *event.Table, bigHead []byte) er
 
 	switch ev.Type {
 	case event.TypeWriteRows, event.TypeWriteRowsV1:
+		// The usual outbox row needs no preparation.
 	case event.TypeWriteRowsCompressed:
 		if err := r.watched.dialect.inflated.Rows(ev, len(table.Columns), bigHead, r.buf.size); err != nil {
 			return err
@@ -230,7 +232,7 @@ func (r *Reader) keepRows(ev *wire.Event, table *event.Table, bigHead []byte) er
 		err = log.AddFrom(table, byte(ev.Type), int(size), body)
 	}
 	if err == nil {
-		err = ev.Skip() // for the checksum
+		err = ev.Skip() // verifies the checksum of a streamed event
 	}
 	r.metrics.spooled.Set(float64(r.buf.spool.Used))
 	return err

@@ -47,7 +47,8 @@ func (r *Reader) noteSpoolFailure(err error) {
 	}
 }
 
-// persists reports whether a retry would most likely fail again.
+// persists reports whether a retry would most likely fail again: the failure is recent, and the disk has gained no
+// room. It returns false if f is nil.
 func (f *spoolFailure) persists(dir string) bool {
 	return f != nil && time.Since(f.at) < spoolRetryInterval && spoolRoom(dir) < f.room+rowbuf.SpoolChunk
 }

@@ -14,6 +14,10 @@ import (
 	"outbox-relay/internal/support/quote"
 )
 
+// The binlog has SQL text for three purposes: to frame transactions, for DDL, and for writes in statement format. The
+// last kind is the hazard, because the rows of such a write are not in the binlog. If it may have inserted into an
+// outbox table, even through a trigger, the Reader halts or applies source.on_statement_write (see checkStatement).
+
 const (
 	// queryHead and queryTail are how many bytes are kept from each end of a QUERY that is too large for the buffer.
 	queryHead = 64 << 10

@@ -106,6 +106,7 @@ func prefixDiffers(pattern string, name []byte) bool {
 	const caseBit = 'a' ^ 'A'
 	for i := 0; i < len(pattern) && i < len(name) && pattern[i] != wildcard.Any; i++ {
 		if (pattern[i]^name[i])&^caseBit != 0 {
+			// Bytes outside ASCII may differ and still be the same letter, so they rule nothing out.
 			return pattern[i]|name[i] < utf8.RuneSelf
 		}
 	}
@@ -186,7 +187,8 @@ func (r *Reader) isOtherOutbox(schema, table []byte) bool {
 // RetiredTable is a table or pattern that is no longer watched, and should get no more rows.
 type RetiredTable struct {
 	Name TableName
-	// Passed reports an insert, before Next returns its transaction. It must not block.
+	// Passed is called for an insert into the table, whose rows the Reader skips. The call precedes the return of that
+	// transaction from Next, and must not block.
 	Passed func()
 	// Inserted, if set, is called instead of Passed, with the name of the table.
 	Inserted func(TableName)
@@ -199,7 +201,8 @@ func (r *Reader) retire(table RetiredTable) {
 	}
 }
 
-// retired returns the entry of Options.Retired for an unwatched table, or nil. Calling its Passed reports an insert.
+// retired returns the entry of Options.Retired for an unwatched table, or nil. The caller calls its Passed for each
+// insert.
 func (r *Reader) retired(schema, table []byte) *RetiredTable {
 	for i := range r.opts.Retired {
 		if t := &r.opts.Retired[i]; t.Name.Matches(schema, table, r.watched.fold) {

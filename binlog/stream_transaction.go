@@ -36,7 +36,8 @@ type tableMap struct {
 	retired *RetiredTable // may be nil
 }
 
-// begin starts a transaction. It drops any remains of a cut connection, since the server resends the whole transaction.
+// begin starts a transaction. It drops what a broken connection left of the previous one, which the server sends again
+// in full.
 func (g *currentTx) begin(h *event.GTID, headerSeconds uint32) {
 	g.drop()
 	g.open = true
@@ -48,8 +49,9 @@ func (g *currentTx) begin(h *event.GTID, headerSeconds uint32) {
 	}
 }
 
-// commitTimeOf returns the best time that an event has. MySQL 5.7 and MariaDB log no commit time, and newer replicas
-// pass on 0. Kafka would expire a record from 1970 at once.
+// commitTimeOf returns the best time that a GTID event has. MySQL 5.7 and MariaDB log no commit time, and their newer
+// replicas pass on 0 as the original one. The header's time is the last resort, because the result becomes a record's
+// timestamp, and Kafka would expire a record from 1970 at once.
 func commitTimeOf(h *event.GTID, headerSeconds uint32) int64 {
 	return int64(cmp.Or(h.OriginalCommit, h.ImmediateCommit, uint64(headerSeconds)*1e6))
 }

@@ -12,6 +12,10 @@ import (
 	"outbox-relay/internal/problem/loss"
 )
 
+// This file looks for outbox rows that would stay unpublished without any error. An application may insert into a table
+// whose name differs from the rule's only in case (checkCase), or a server may leave rows out of its binlog altogether
+// (unloggedRows).
+
 // tableCheckState caches what checkCase and checkStatement have learned from the server, so that they need not ask for
 // every event. Both look for outbox rows that the Reader would otherwise miss silently. The zero value is ready to use.
 type tableCheckState struct {
@@ -123,7 +127,7 @@ func (r *Reader) watchedExists(c *Conn, name TableName) (bool, error) {
 	}
 }
 
-// unloggedRows are rows that a server leaves out of its binlog, so that no gap shows when it is repaired.
+// unloggedRows are rows that a server leaves out of its binlog. Once its settings are corrected, no gap reveals them.
 type unloggedRows struct {
 	server gtid.UUID
 	detail string
@@ -133,8 +137,9 @@ type unloggedRows struct {
 	filtered bool
 }
 
-// unloggedOn returns what the server leaves out, or nil. A replica's filters are remembered by serverMemory, and a
-// replica with GTIDs of MySQL counts the transactions that it did not log as purged.
+// unloggedOn returns the rows that the server leaves out of its binlog without a trace, or nil. Two cases do leave a
+// trace, and are handled elsewhere. A replica with MySQL GTIDs counts the transactions that it did not log as purged,
+// which shows as a gap. And a replica's filters are remembered by serverMemory.
 func unloggedOn(s *Server, report *servercheck.Report, kind gtid.Kind) *unloggedRows {
 	replica := report.Replica() || report.Galera()
 	for _, f := range report.Findings {
@@ -150,8 +155,9 @@ func unloggedOn(s *Server, report *servercheck.Report, kind gtid.Kind) *unlogged
 	return nil
 }
 
-// noteUnlogged handles an error of the server checks. Rows that no server logs are reported at once, because the relay
-// may be restarted before the repair. The others are missed only if this server is the next one to be read.
+// noteUnlogged handles an error of the server checks. If the application writes to that server, no binlog has the rows.
+// That loss is reported at once, because the relay may be restarted before the server's settings are corrected. If the
+// server only replicates the rows, they are missed only if the Reader continues there, so reportDeferredLoss decides.
 func (r *Reader) noteUnlogged(err error) {
 	e, ok := errors.AsType[*SourceError](err)
 	if !ok || e.unlogged == nil {
@@ -163,7 +169,8 @@ func (r *Reader) noteUnlogged(err error) {
 	}
 }
 
-// reportDeferredLoss is called when s has been accepted. It reports the possible loss that noteUnlogged has put off, if any.
+// reportDeferredLoss is called when s has been accepted. It reports the possible loss that noteUnlogged has put off, if
+// any.
 func (r *Reader) reportDeferredLoss(s *Server) {
 	if u := r.retry.unlogged[s.UUID]; u != nil && !u.here {
 		r.reportUnlogged(u)

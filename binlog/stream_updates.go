@@ -13,6 +13,10 @@ import (
 	"outbox-relay/internal/mysql/ddl"
 )
 
+// The relay publishes only inserts. An application that inserts a row and then updates it may expect the new values to
+// be published, so the Reader shows updated and deleted rows to the caller (Options.WatchUpdates). Nothing here changes
+// what is published, and a row that cannot be decoded is left out instead of halting the Reader.
+
 // UpdateWatch sees the rows that one transaction updates in watched tables. It is called from Reader.Next, and is
 // dropped without notice if the transaction does not commit.
 type UpdateWatch interface {
@@ -194,13 +198,13 @@ func (s *selectedImage) convert(c *rowbuf.Conversion, logged []event.Cell) []eve
 		switch {
 		case c.Layout[i].Hidden:
 			continue
-		case cell.State != event.CellValue:
-		case role.Size() > 0:
+		case cell.State != event.CellValue: // nothing to convert
+		case role.Size() > 0: // a UUID or an IP address, which is logged in binary
 			from := len(s.text)
 			s.text = rowbuf.AppendAddress(s.text, role, cell.Raw)
 			cell.Raw = s.text[from:]
-		case !c.Logged.Columns[i].Compressed || len(cell.Raw) == 0:
-		case cell.Raw[0] == 0:
+		case !c.Logged.Columns[i].Compressed || len(cell.Raw) == 0: // logged as SELECT shows it
+		case cell.Raw[0] == 0: // the header byte says that the value was stored uncompressed
 			cell.Raw = cell.Raw[1:]
 		default:
 			cell.State = event.CellDropped
