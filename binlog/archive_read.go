@@ -235,16 +235,21 @@ func (r *Reader) checkCommitTime(ev *wire.Event) error {
 	precise := r.archive.kind != gtid.KindMariaDB && r.gtids.lastGTIDEvent.OriginalCommit != 0
 	original := precise || ev.ServerID == f.ServerID || r.archive.kind == gtid.KindFile // not a replica's own time
 	g.originalTime = g.originalTime && original
-	later := g.gtid.UUID == sample.Last.UUID && g.gtid.Tag == sample.Last.Tag && g.gtid.Number > sample.Last.Number
 
 	// The file is foreign if it has the sample with another time, or a later GTID of the same server that committed more
 	// than a second before the sample.
+	isSample := g.gtid == sample.Last
+	later := g.gtid.UUID == sample.Last.UUID && g.gtid.Tag == sample.Last.Tag && g.gtid.Number > sample.Last.Number
+	committedTooEarly := later && precise && !g.resent && g.commitMicros < sample.Micros-1e6
 	switch {
-	case !original, f.trusted && !g.resent, !r.gtids.hasSample():
-	case g.gtid == sample.Last && g.commitMicros == sample.Micros:
+	case !original, !r.gtids.hasSample():
+		// There are no times to compare.
+	case f.trusted && !g.resent:
+		// The file's history is already proved.
+	case isSample && g.commitMicros == sample.Micros:
 		f.trusted = true
-	case g.gtid == sample.Last && g.gtid.UUID.String() != r.archive.group, // each member times a view change itself
-		later && precise && !g.resent && g.commitMicros < sample.Micros-1e6:
+	case isSample && g.gtid.UUID.String() != r.archive.group, // each member of a group times a view change itself
+		committedTooEarly:
 		return foreignBecause("its transaction %s committed at %s, but the relay has read a %s of %s",
 			g.gtid, microsText(g.commitMicros), sample.Last, microsText(sample.Micros))
 	}

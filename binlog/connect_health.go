@@ -174,6 +174,7 @@ func (h *health) inspectTables(c *Conn, s *Server, report *servercheck.Report) (
 		if _, renamed := h.renamed.Load(t); renamed && f.Name == servercheck.View {
 			f.Name, f.Severity = servercheck.TableMissing, servercheck.Warning
 		}
+		// A table that the account cannot see needs no warning once the binlog has shown that it exists.
 		if _, logged := h.logged.Load(t); !logged || f.Name != servercheck.TableHidden {
 			findings = append(findings, f)
 		}

@@ -138,11 +138,4 @@ func allLaterInDomain(unread *gtid.Set, id gtid.GTID) bool {
 }
 
 // generatesAll reports whether all GTIDs of the set are the server's own, as opposed to replicated from another server.
-func (s *Server) generatesAll(set *gtid.Set) bool {
-	for g := range set.Ranges() {
-		if !s.generates(g.UUID) {
-			return false
-		}
-	}
-	return true
-}
+func (s *Server) generatesAll(set *gtid.Set) bool { return s.ownIn(set).Equal(set) }

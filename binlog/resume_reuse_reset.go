@@ -112,14 +112,13 @@ func (r *Reader) fileStartsWithUnreadGTID(ctx context.Context, c *Conn) bool {
 		return false
 	}
 
-	// A file's first three events are its format description, its list of previous GTIDs, and its first GTID. Column 1 of
-	// each row is the event's offset, and column 5 is its text.
+	// A file's first three events are its format description, its list of previous GTIDs, and its first GTID.
 	rows, err := c.Rows(ctx, lookupTimeout, "SHOW BINLOG EVENTS IN "+quoteFileName(location.File)+" LIMIT 3")
 	if err != nil || len(rows) < 3 {
 		return false
 	}
-	at, err := strconv.ParseUint(rows[2][1], 10, 64)
-	first, ok := parseGTIDNext(rows[2][5])
+	at, err := strconv.ParseUint(rows[2][eventOffset], 10, 64)
+	first, ok := parseGTIDNext(rows[2][eventInfo])
 	return err == nil && ok && at < location.Position && !r.gtids.seen.Contains(first)
 }
 
