@@ -114,7 +114,8 @@ func (a *archive) headOf(ctx context.Context, f *archivedFile, s *Server) *fileH
 	if f == nil {
 		return nil
 	}
-	start := &fileHead{position: a.positionBefore(f, s), created: f.precededUntil(), anonymousUntil: a.anonymousUntil(ctx, f)}
+	start := &fileHead{position: a.positionBefore(f, s), created: f.precededUntil()}
+	start.anonymousUntil = a.anonymousUntil(ctx, f)
 	if a.kind == gtid.KindFile {
 		start.first = f.Number == 1
 		// An offset is valid in only one binlog, so the position must identify the server and the file.
