@@ -195,9 +195,9 @@ func (s *session) doneWith(transactions *gtid.Set, at time.Time) bool {
 	}
 
 	var stored bool
-	s.saved.update(func() { stored = s.saved.set.ContainsSet(transactions) })
+	s.saved.withLock(func() { stored = s.saved.set.ContainsSet(transactions) })
 	if !stored {
-		s.progress.rotated.Store(true) // the relay's own transactions are not worth a save otherwise
+		s.progress.refreshDue.Store(true) // the relay's own transactions are not worth a save otherwise
 		async.Notify(s.saver.requested)
 	}
 	return stored

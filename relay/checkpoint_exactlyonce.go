@@ -27,14 +27,14 @@ type committer struct {
 	mu       sync.Mutex
 	partial  checkpoint.Begun // the source transaction that is being enqueued; Rows is 0 if there is none
 	batch    RowBatch         // if not nil, partial.Rows counts the rows of this batch instead
-	enqueued uint64           // records so far
+	rowCount uint64           // records so far
 
 	// commitSlot is a lock whose wait a context can end. It holds a token during a commit, and guards pending and
-	// lastCut.
-	commitSlot chan struct{}
-	pending    *pendingCommit // cut but not committed
-	lastCut    uint64         // the value of enqueued at the last cut
-	committed  atomic.Bool
+	// rowCountAtCut.
+	commitSlot    chan struct{}
+	pending       *pendingCommit // cut but not committed
+	rowCountAtCut uint64         // the value of enqueued at the last cut
+	committed     atomic.Bool
 }
 
 // pendingCommit is a Kafka transaction that has been cut.
@@ -67,7 +67,7 @@ func (c *committer) countRowsLocked(from *origin, rows int) {
 	c.batch = from.batch
 	c.partial.CommitMicros = from.commitMicros
 	c.partial.Rows = rows
-	c.enqueued++
+	c.rowCount++
 }
 
 // commit makes everything enqueued visible, with the checkpoint after it. It blocks until then or until ctx ends.
@@ -105,7 +105,7 @@ func (c *committer) cut(ctx context.Context) error {
 	// The checkpoint becomes visible together with the records, so it can treat all of them as acknowledged. If the cut
 	// falls inside a source transaction or a batch, the checkpoint also says how many of those rows it includes.
 	mark, position := c.progress.tracker.Mark()
-	next, err := c.saver.build(position, c.enqueued != c.lastCut, func(uint64) bool { return true })
+	next, err := c.saver.build(position, c.rowCount != c.rowCountAtCut, func(uint64) bool { return true })
 	switch {
 	case next == nil:
 		return err
@@ -123,7 +123,7 @@ func (c *committer) cut(ctx context.Context) error {
 		return fmt.Errorf("adding the checkpoint to the transaction: %w", err)
 	}
 	c.pending = &pendingCommit{mark, position, next}
-	c.lastCut = c.enqueued
+	c.rowCountAtCut = c.rowCount
 	return nil
 }
 

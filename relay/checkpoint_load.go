@@ -85,8 +85,8 @@ func (l *loader) carryOver(again *restart, term uint64) {
 	}
 }
 
-// newSession retries until a session has claimed the checkpoint, as long as no other instance holds the lease.
-func (l *loader) newSession(ctx context.Context) (*session, error) {
+// nextSession retries until a session has claimed the checkpoint, as long as no other instance holds the lease.
+func (l *loader) nextSession(ctx context.Context) (*session, error) {
 	r := l.relay
 	defer r.setStoreError(nil)
 	for failures, fenced, logged := 1, 0, false; ; failures++ {

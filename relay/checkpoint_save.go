@@ -103,7 +103,7 @@ func (s *saver) save(ctx context.Context) error {
 
 	// With the store on the source, each save is a transaction that the saved set cannot contain. Saving again after
 	// a rotation moves that transaction into the newest binlog, which cannot be purged.
-	refresh := s.progress.rotated.Swap(false) || time.Since(s.lastWrite) >= ownSaveInterval
+	refresh := s.progress.refreshDue.Swap(false) || time.Since(s.lastWrite) >= ownSaveInterval
 	server := ""
 	if s.source != nil {
 		server = s.source.Status().ServerUUID.String()
@@ -169,7 +169,7 @@ func (s *saver) build(
 		losses.Equal(storedLosses) && bytes.Equal(audit, s.audit)
 	force = force || s.uncertain || s.rules.Changed()
 	if same && !force && p.Generation == s.generation && !s.markingChanged() {
-		s.saved.update(func() { s.saved.at, s.saved.err = time.Now(), nil })
+		s.saved.withLock(func() { s.saved.at, s.saved.err = time.Now(), nil })
 		s.pause.setSaved(paused) // a resume may have undone a pause before its save
 		s.history.losses.setSaved(losses)
 		return nil, nil
@@ -231,7 +231,7 @@ func (s *saver) recordOutcome(ctx context.Context, p checkpoint.Position, c *che
 		if s.failures == 1 && s.source != nil { // the loader reports a failed first save
 			s.log.Warn("cannot save the checkpoint; retrying", "err", Sentence(err))
 		}
-		s.saved.update(func() { s.saved.err = err })
+		s.saved.withLock(func() { s.saved.err = err })
 		s.metrics.saveFailures.Inc()
 		return err
 	}
@@ -250,7 +250,7 @@ func (s *saver) recordOutcome(ctx context.Context, p checkpoint.Position, c *che
 	s.trickle.bytes = len(c.Columns) + len(c.Marking) + len(c.Audit)
 
 	s.history.last.Store(c) // before the audit can pass the position
-	s.saved.update(func() {
+	s.saved.withLock(func() {
 		s.saved.set = p.Set
 		s.saved.at = s.lastWrite
 		s.saved.last = c.Last
@@ -282,7 +282,7 @@ func (s *saver) verifyToken(ctx context.Context) error {
 		s.log.Warn(msgRestoring, "position", s.saved.set.String())
 		s.dirty = true
 	case err != nil:
-		s.saved.update(func() { s.saved.err = err })
+		s.saved.withLock(func() { s.saved.err = err })
 		return err
 	case savedByOther(c, s.token, s.opts.Instance):
 		return errTakenOver
@@ -344,7 +344,7 @@ func (s *saver) saveLosses() {
 	s.history.losses.setSaved(open)
 }
 
-func (s *savedState) update(f func()) {
+func (s *savedState) withLock(f func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	f()
@@ -410,6 +410,6 @@ func (s *saver) mayPostpone() bool {
 	defer s.mu.Unlock()
 	trickles := s.trickle.continues(s.progress.tracker.Position().Generation)
 	losses, storedLosses := s.history.losses.openAndStored()
-	urgent := s.dirty || s.failures > 0 || s.progress.rotated.Load() || !losses.Equal(storedLosses)
+	urgent := s.dirty || s.failures > 0 || s.progress.refreshDue.Load() || !losses.Equal(storedLosses)
 	return trickles && !urgent && time.Since(s.lastWrite)+s.opts.SaveInterval < s.opts.TrickleSaveInterval
 }

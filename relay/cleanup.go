@@ -49,14 +49,14 @@ func (s *session) attachMarking(o *afterpublish.Options, c *checkpoint.Checkpoin
 	s.tasks = append(s.tasks, func(ctx context.Context) { cleaner.Run(ctx, s.mayMark) })
 	s.amendStats = append(s.amendStats, func(stats *SinkStats) {
 		if err := cleaner.Err(); err != nil {
-			stats.warn(problem.From(problem.RetentionFailing, err).After("cannot apply after_publish.retention: ").
+			stats.addWarning(problem.From(problem.RetentionFailing, err).After("cannot apply after_publish.retention: ").
 				Following([]problem.Code{problem.MySQLUnavailable}, "the retention is not deleting rows"))
 		}
 		for _, p := range cleaner.Problems() {
-			stats.warn(p)
+			stats.addWarning(p)
 		}
 		if (cleaner.HasWork() || o.Rules.Delay() > 0) && s.auditor == nil && o.LossHolds() { // an audit says so itself
-			stats.warn(retentionWaits)
+			stats.addWarning(retentionWaits)
 		}
 	})
 
@@ -82,7 +82,7 @@ func (s *session) attachMarking(o *afterpublish.Options, c *checkpoint.Checkpoin
 	s.cleanups = append(s.cleanups, marker)
 	s.saver.marking = marker
 	s.poison.onFailed = marker.RecordFailure
-	s.amendStats = append(s.amendStats, m.amend)
+	s.amendStats = append(s.amendStats, m.addErrorsToStats)
 	s.stalls.failures = marker
 	s.poison.onReproducibleFailure = marker.RecordReproducibleFailure
 	s.stalls.snapshotWaitsForMarker = marker.SnapshotFull
@@ -129,25 +129,25 @@ func (m *marking) finish(ctx, work context.Context) error {
 	return nil
 }
 
-// amend adds the errors of marking to stats.
-func (m *marking) amend(stats *SinkStats) {
+// addErrorsToStats adds the errors of marking to stats.
+func (m *marking) addErrorsToStats(stats *SinkStats) {
 	failing := func(what string, err error) problem.Problem {
 		return problem.From(problem.MarkingFailing, err).After(what+": ").Following(
 			[]problem.Code{problem.MySQLUnavailable, problem.MarkingFailing}, "published rows are not marked or deleted yet")
 	}
 	ofBinlog, ofSnapshot := m.Errors()
 	if err := cmp.Or(ofBinlog, ofSnapshot); err != nil {
-		stats.warn(failing("cannot mark or delete published rows", err))
+		stats.addWarning(failing("cannot mark or delete published rows", err))
 	}
 	for _, p := range m.Problems() {
-		stats.warn(p)
+		stats.addWarning(p)
 	}
 	if err := m.NoEffectError(); err != nil {
-		stats.stall(failing("published rows cannot be marked", err).
+		stats.addStall(failing("published rows cannot be marked", err).
 			Following([]problem.Code{problem.TableFailing}, problem.Implied))
 	}
 	if ofSnapshot != nil && m.session.progress.inSnapshot.Load() && m.SnapshotFull() {
-		stats.stall(failing("the snapshot is waiting for its rows to be marked", ofSnapshot))
+		stats.addStall(failing("the snapshot is waiting for its rows to be marked", ofSnapshot))
 	}
 }
 

@@ -175,7 +175,7 @@ func warningSamples(s *golden.Section) {
 	s.Problems("The cleanup fails", func() []problem.Problem {
 		return []problem.Problem{problem.From(problem.MarkingFailing, io.ErrUnexpectedEOF).After(golden.Unavailable + ": ")}
 	})
-	s.Wording("relay", "amend")
+	s.Wording("relay", "addErrorsToStats")
 
 	s.Problems("The retention is waiting", func() []problem.Problem {
 		return []problem.Problem{relay.GoldenRetentionWaits}

@@ -138,7 +138,7 @@ func (in *binlogInput) handleTransaction(read, enqueue context.Context, tx *binl
 
 	// After a rotation, the next save must refresh the position, which may depend on a file that can now be purged.
 	if tx.File != in.file {
-		p.progress.rotated.Store(in.file != "")
+		p.progress.refreshDue.Store(in.file != "")
 		in.file = tx.File
 	}
 
@@ -157,13 +157,13 @@ func (in *binlogInput) handleTransaction(read, enqueue context.Context, tx *binl
 	return nil
 }
 
-// delayAge bounds the age of binlog.Status.ReplicaDelay, with its rounding.
-const delayAge = 7 * time.Second
+// delayUncertainty bounds the age of binlog.Status.ReplicaDelay, with its rounding.
+const delayUncertainty = 7 * time.Second
 
 // replicaLacksRows reports whether the server has yet to replicate what its source had committed when the input opened.
 func (in *binlogInput) replicaLacksRows() bool {
 	delay := in.Status().ReplicaDelay
-	lacks := delay > 0 && delay+delayAge > time.Since(in.opened)
+	lacks := delay > 0 && delay+delayUncertainty > time.Since(in.opened)
 	if lacks && !in.loggedReplicaWait {
 		in.loggedReplicaWait = true
 		in.pump.log.Info("waiting for the replica to catch up with its source", "delay", delay.String())

@@ -162,7 +162,7 @@ func (in *pollInput) nextBatch(read, enqueue context.Context) error {
 	p.row.Cells = nil // do not keep a large row in memory until the next poll
 	p.sink.Flush()
 	p.progress.caughtUpAt.Store(caughtUpAt.UnixMicro())
-	p.progress.tableWaits.Store(max(in.WaitingSince().UnixMicro(), 0))
+	p.progress.tableWaitingSince.Store(max(in.WaitingSince().UnixMicro(), 0))
 
 	// A skip of a topic is complete once a scan has claimed every row that was waiting, and those rows are marked.
 	if skip := p.decider.skips.pollRequest; skip.isPending() && in.Passed() {

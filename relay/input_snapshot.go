@@ -78,7 +78,7 @@ func (in *snapshotInput) nextBatch(read, enqueue context.Context) error {
 	}
 	batch, err := in.Next(read)
 	if err != nil {
-		in.describeUnread(err)
+		in.addLossToDivergence(err)
 		return p.retry.await(read, err)
 	}
 	p.retry.recovered()
@@ -123,9 +123,9 @@ func (in *snapshotInput) awaitCommit(ctx context.Context) {
 	}
 }
 
-// describeUnread makes the skip of a divergence record a possible loss. A snapshot compares only GTID sets, so it
+// addLossToDivergence makes the skip of a divergence record a possible loss. A snapshot compares only GTID sets, so it
 // cannot tell a failover from a reset, and the skip forgets the last transaction, which would show the reset.
-func (in *snapshotInput) describeUnread(err error) {
+func (in *snapshotInput) addLossToDivergence(err error) {
 	if e, ok := errors.AsType[*binlog.SourceError](err); ok && e.Lost != nil && e.Unread == nil {
 		e.Unread = &loss.Loss{
 			Reason: loss.BinlogReset, From: in.positionTime,

@@ -79,9 +79,9 @@ func (c *takeoverCheck) refresh(ctx context.Context) {
 // expire makes the next check due.
 func (c *takeoverCheck) expire() { c.due = time.Time{} }
 
-// tookOver is called while this instance holds the lease. It forgets the result, except for a misconfiguration, which
+// resetAsLeader is called while this instance holds the lease. It forgets the result, except for a misconfiguration, which
 // may become a reason to yield.
-func (c *takeoverCheck) tookOver() {
+func (c *takeoverCheck) resetAsLeader() {
 	c.expire()
 	if !c.obstacle().Misconfigured {
 		c.found.Store(nil)

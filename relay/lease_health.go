@@ -161,7 +161,7 @@ func (m *healthMonitor) reasonToYield(ctx context.Context, lease LeaseState) err
 		return nil
 	}
 
-	m.check.tookOver()
+	m.check.resetAsLeader()
 	if m.probeFailure() != nil { // it took over while unhealthy
 		m.recordProbe(ctx, m.probe(ctx))
 	}

@@ -67,10 +67,10 @@ func (w *headroomWatch) isKnown() bool {
 	return w.keptIsKnown
 }
 
-// lastServer returns the login and the UUID of the server that the binlog reader is connected to, or was connected to
-// last. src is the reader's current status, from which lastServer updates what it remembers. The results are empty if
+// rememberServer returns the login and the UUID of the server that the binlog reader is connected to, or was connected to
+// last. src is the reader's current status, from which rememberServer updates what it remembers. The results are empty if
 // no call in this session has seen the reader connected.
-func (w *headroomWatch) lastServer(src binlog.Status) (login binlog.Login, uuid string) {
+func (w *headroomWatch) rememberServer(src binlog.Status) (login binlog.Login, uuid string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if src.Connected {
@@ -158,7 +158,7 @@ func (w *headroomWatch) queryHeadroom(ctx context.Context) (binlog.Kept, error) 
 
 	// posUUID identifies the server that the position belongs to, and loginUUID the server that login leads to. If the
 	// reader has never connected, its login is assumed to lead to the position's server.
-	login, loginUUID := w.lastServer(src)
+	login, loginUUID := w.rememberServer(src)
 	if login.Address == "" { // the session has been paused since its start, but MySQL still purges
 		login, loginUUID = src.Login, posUUID
 	}

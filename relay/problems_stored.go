@@ -61,9 +61,9 @@ func (r *Relay) describeStoredProblems(st *Status, found *problemCollector) {
 
 // hasStoredProblem reports whether id refers to a stored problem other than a possible loss.
 func (r *Relay) hasStoredProblem(id string) bool {
-	// s.strays() has the outbox tables that were renamed to a name that no rule watches. The status lists them even before
+	// straysWithRows has the outbox tables that were renamed to a name that no rule watches. The status lists them even before
 	// a checkpoint stores them.
-	if s := r.currentSession(); s != nil && s.strays().HaveID(id) {
+	if s := r.currentSession(); s != nil && s.straysWithRows().HaveID(id) {
 		return true
 	}
 
@@ -81,7 +81,7 @@ func (r *Relay) dismissStoredProblem(ctx context.Context, id string) (string, er
 			// The saver builds the next checkpoint. The problem is either in its list of problems or, for renamed tables, in its
 			// rule history.
 			s.saver.problems.Dismiss(id)
-			if renamedTables := s.strays(); renamedTables.HaveID(id) {
+			if renamedTables := s.straysWithRows(); renamedTables.HaveID(id) {
 				s.saver.rules.Dismiss(renamedTables)
 			}
 		}

@@ -27,11 +27,11 @@ func (r *Relay) runLifecycle(ctx context.Context) error {
 
 		// ACTIVE: claim the checkpoint and publish, in one session after another.
 		//
-		// HALTED: a halted relay keeps the lease, and waits inside newSession (loader.halt) or runSession (session.halt).
+		// HALTED: a halted relay keeps the lease, and waits inside nextSession (loader.halt) or runSession (session.halt).
 		// A skip or a retry ends the halted session with a restart.
 		for active {
 			var s *session
-			if s, err = c.loader.newSession(c.ctx); err != nil {
+			if s, err = c.loader.nextSession(c.ctx); err != nil {
 				err = unlessStopped(c.ctx, err)
 				break
 			}

@@ -60,12 +60,12 @@ type activities struct{ pump, acks, saver activity }
 // watchdog decides whether a relay is frozen. Relay.supervise increments failedChecks every second, and
 // Relay.checkProgress resets the count while all parts make progress. A call of Status that hangs therefore counts too.
 type watchdog struct {
-	failedChecks atomic.Int32           // seconds since progress was last seen
-	suspect      atomic.Pointer[string] // the part that had made no progress at the last finished Status call, or nil
-	inSink       atomic.Int32           // calls to the Stats method of a sink that is not watched
-	frozen       atomic.Pointer[Status] // replaces the status once the relay has given up
-	tenure       atomic.Pointer[tenure] // whose lease is to be given up
-	lastStates   [3]uint64              // of the three activities; used only by Relay.stuckPart
+	failedChecks        atomic.Int32           // seconds since progress was last seen
+	suspect             atomic.Pointer[string] // the part that had made no progress at the last finished Status call, or nil
+	unwatchedStatsCalls atomic.Int32           // calls to the Stats method of a sink that is not watched
+	frozen              atomic.Pointer[Status] // replaces the status once the relay has given up
+	tenure              atomic.Pointer[tenure] // whose lease is to be given up
+	lastStates          [3]uint64              // of the three activities; used only by Relay.stuckPart
 }
 
 // checkProgress returns the status, and resets the watchdog's count unless a part is stuck.
@@ -110,8 +110,8 @@ func (r *Relay) stuckPart(st *Status) string {
 // sinkStats returns the sink's state. Time spent in a sink that is not watched does not count.
 func (r *Relay) sinkStats(s *session) SinkStats {
 	if !r.opts.WatchSink {
-		r.watchdog.inSink.Add(1)
-		defer r.watchdog.inSink.Add(-1)
+		r.watchdog.unwatchedStatsCalls.Add(1)
+		defer r.watchdog.unwatchedStatsCalls.Add(-1)
 	}
 	stats := s.sink.Stats()
 	for _, amend := range s.amendStats {
@@ -136,7 +136,7 @@ func (r *Relay) supervise(ctx context.Context) error {
 			return err
 		case <-tick.C:
 		}
-		if w.inSink.Load() > 0 {
+		if w.unwatchedStatsCalls.Load() > 0 {
 			w.failedChecks.Store(0)
 		} else if w.failedChecks.Add(1) > frozenAfter {
 			return r.giveUp()

@@ -68,12 +68,12 @@ func (s *session) straysForSource() (tables []binlog.RetiredTable) {
 		}
 	}
 	for _, pattern := range rules.Renames().Vacated {
-		tables = append(tables, binlog.RetiredTable{Name: binlog.TableName(pattern), Inserted: s.noteLeftBehind})
+		tables = append(tables, binlog.RetiredTable{Name: binlog.TableName(pattern), Inserted: s.noteVacatedInsert})
 	}
 	return tables
 }
 
-func (s *session) noteLeftBehind(table binlog.TableName) {
+func (s *session) noteVacatedInsert(table binlog.TableName) {
 	p := s.tracker.Position()
 	micros := cmp.Or(p.LastCommitMicros, max(s.saver.retired.since.UnixMicro(), 0))
 	s.saver.rules.NoteLeftBehind(router.TableName(table), p.Set, micros)
@@ -82,7 +82,7 @@ func (s *session) noteLeftBehind(table binlog.TableName) {
 // reportRenamedStrays records a possible loss for each listed table that a statement renames. A catch-up cannot follow
 // it to a third name, but a repair finds its rows there.
 func (s *session) reportRenamedStrays(change binlog.SchemaChange) {
-	for _, t := range s.strays() {
+	for _, t := range s.straysWithRows() {
 		for _, e := range change.Effects {
 			if e.Kind != ddl.Rename || !t.To.Covers(router.TableName(e.From), change.FoldCase) {
 				continue
@@ -128,12 +128,12 @@ func (p polledStrays) Pending(table binlog.TableName, pending bool) {
 
 // describeStrays adds one problem for all strays that have rows.
 func (s *session) describeStrays(found *problemCollector) {
-	if strays := s.strays(); len(strays) > 0 {
+	if strays := s.straysWithRows(); len(strays) > 0 {
 		found.add(stored.OfUnwatchedRenames(strays, s.opts.Tables))
 	}
 }
 
-// strays returns the renamed tables that the next checkpoint lists.
-func (s *session) strays() rulehistory.UnwatchedRenames {
+// straysWithRows returns the renamed tables that the next checkpoint lists.
+func (s *session) straysWithRows() rulehistory.UnwatchedRenames {
 	return s.saver.rules.Renames().Strays(s.opts.Tables).WithRows()
 }

@@ -15,16 +15,16 @@ type progress struct {
 	tracker *checkpoint.Tracker
 	room    chan struct{} // signalled when fewer transactions are in flight
 
-	inSnapshot atomic.Bool  // the RowSource is being read, not yet the binlog
-	caughtUp   atomic.Bool  // at least once; see atEnd for the present
-	enqueuing  atomic.Bool  // the pump is passing a transaction to the sink
-	unread     atomic.Bool  // a transaction has arrived since caughtUpAt, or may have been committed
-	lastAge    atomic.Int64 // age in µs of the transaction that was read at caughtUpAt; 0 for a heartbeat
-	tableWaits atomic.Int64 // Unix µs since when rows may wait in a table that cannot be polled; 0 without one
-	caughtUpAt atomic.Int64 // Unix µs when the source last had nothing more to send; 0 if never
-	polledAt   atomic.Int64 // Unix µs of the last poll; at first, when the session began
-	lastAck    atomic.Int64 // Unix µs of the last acknowledgement
-	rotated    atomic.Bool  // the next save must store even the relay's own transactions; see saver.save
+	inSnapshot        atomic.Bool  // the RowSource is being read, not yet the binlog
+	caughtUp          atomic.Bool  // at least once; see atEnd for the present
+	enqueuing         atomic.Bool  // the pump is passing a transaction to the sink
+	unread            atomic.Bool  // a transaction has arrived since caughtUpAt, or may have been committed
+	lastAge           atomic.Int64 // age in µs of the transaction that was read at caughtUpAt; 0 for a heartbeat
+	tableWaitingSince atomic.Int64 // Unix µs since when rows may wait in a table that cannot be polled; 0 without one
+	caughtUpAt        atomic.Int64 // Unix µs when the source last had nothing more to send; 0 if never
+	polledAt          atomic.Int64 // Unix µs of the last poll; at first, when the session began
+	lastAck           atomic.Int64 // Unix µs of the last acknowledgement
+	refreshDue        atomic.Bool  // the next save must store even the relay's own transactions; see saver.save
 }
 
 func newProgress(tracker *checkpoint.Tracker) *progress {

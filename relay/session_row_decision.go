@@ -109,11 +109,11 @@ func (r *rowDecider) haltIfKnownPoison(c *currentRow) error {
 //   - 0: routeErr is not about a poison row, and c.rec may still hold the previous row's record.
 func (r *rowDecider) decide(ctx context.Context, c *currentRow, outcome router.Outcome, routeErr error) rowDecision {
 	// Step 2. Look up the skip for step 3 first, because step 2 needs publishedBeforeSkip: the row's topic was skipped,
-	// but this row was no longer waiting by then. In poll mode, find also counts the row as skipped. alreadyPublished has
+	// but this row was no longer waiting by then. In poll mode, find also counts the row as skipped. omitIfPublished has
 	// side effects too: it counts an omitted row, or forgets the earlier failure of a row that is processed again.
-	skip, publishedBeforeSkip := r.skips.find(&c.rec, &c.from, c.row.Number)
+	skip, publishedBeforeSkip := r.skips.findAndCount(&c.rec, &c.from, c.row.Number)
 	rereads := r.rereadFilter != nil && outcome != 0 // an error other than a poison row must not be hidden
-	if rereads && r.rereadFilter.alreadyPublished(c.rec.Topic, routeErr, publishedBeforeSkip, c.from.name, c.row.Number) {
+	if rereads && r.rereadFilter.omitIfPublished(c.rec.Topic, routeErr, publishedBeforeSkip, c.from.name, c.row.Number) {
 		return rowDecision{action: actionOmit}
 	}
 
@@ -135,7 +135,7 @@ func (r *rowDecider) decide(ctx context.Context, c *currentRow, outcome router.O
 	case permitOmitsRow:
 		return rowDecision{action: actionOmit}
 	case permitReplacesRow:
-		skip, _ = r.skips.find(&c.rec, &c.from, c.row.Number)
+		skip, _ = r.skips.findAndCount(&c.rec, &c.from, c.row.Number)
 		return r.skipOrEncode(ctx, &c.rec, skip)
 	}
 	return d

@@ -82,14 +82,14 @@ type SinkStats struct {
 	Silent bool
 }
 
-// stall adds p to Stalled. It appends to copies, because the slices may belong to the sink.
-func (s *SinkStats) stall(p problem.Problem) {
+// addStall adds p to Stalled. It appends to copies, because the slices may belong to the sink.
+func (s *SinkStats) addStall(p problem.Problem) {
 	s.Problems = append(slices.Clip(s.Problems), p)
 	s.Stalled = append(slices.Clip(s.Stalled), quote.Terminal(p.Line()))
 }
 
-// warn adds p to Warnings.
-func (s *SinkStats) warn(p problem.Problem) {
+// addWarning adds p to Warnings.
+func (s *SinkStats) addWarning(p problem.Problem) {
 	s.Problems = append(slices.Clip(s.Problems), p)
 	s.Warnings = append(slices.Clip(s.Warnings), quote.Terminal(p.Line()))
 }

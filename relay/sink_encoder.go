@@ -51,7 +51,7 @@ func (s *SinkStats) awaitSchema(topic string, since time.Time, err error) {
 	p := problem.From(problem.TopicStalled, err).
 		After(fmt.Sprintf("stalled since %s: topic %s is waiting for its schema: ", formatUTC(since), topic))
 	p.Reason, p.Topic, p.Since = "schema", topic, since.UTC()
-	s.stall(p)
+	s.addStall(p)
 	s.LastError, s.LastErr = quote.Terminal(p.Line()), nil
 }
 

@@ -63,7 +63,7 @@ func (s *stalls) watchPurges(ctx context.Context) {
 // rows are waiting for a stalled topic. If the query fails, the previous result remains.
 func (s *stalls) refreshPurged(ctx context.Context) {
 	src := s.hooks.sourceStatus()
-	login, _ := s.binlogRetention.lastServer(src)
+	login, _ := s.binlogRetention.rememberServer(src)
 	if login.Address == "" { // the session has never been connected, because it halted at its start
 		login = src.Login
 	}

@@ -79,7 +79,7 @@ func (s *stalls) addLoadedStallToStats(stats *SinkStats) {
 	// commit is later than every commit that the earlier session read (LatestMicros).
 	p := s.held.Position()
 	if len(stats.Stalled) == 0 && !p.Set.ContainsSet(stalled.Through) && p.LastCommitMicros <= stalled.LatestMicros {
-		stats.stall(problem.New(problem.TopicStalled,
+		stats.addStall(problem.New(problem.TopicStalled,
 			"the rows that were waiting for stalled topics are not all published yet"))
 	}
 }
@@ -106,7 +106,7 @@ func newRereadFilter(s *stalls) *rereadFilter {
 //     replay.Read records tx as read again, which replay.End relies on. So this case must precede the next two.
 //  4. tx has the GTID of Stalled.Last, but another commit time. A possible loss is recorded, and no row of tx is
 //     omitted.
-//  5. Otherwise tx becomes the current transaction, and alreadyPublished decides about each of its rows.
+//  5. Otherwise tx becomes the current transaction, and omitIfPublished decides about each of its rows.
 func (r *rereadFilter) beginTransaction(tx *binlog.Transaction) *rereadFilter {
 	switch {
 	case tx.Lost != nil: // the source has lost transactions, and may use their GTIDs for other rows
@@ -144,10 +144,10 @@ func (r *rereadFilter) beginTransaction(tx *binlog.Transaction) *rereadFilter {
 	return nil
 }
 
-// alreadyPublished reports whether a row of the current transaction must be omitted. topic and err are the results of
+// omitIfPublished reports whether a row of the current transaction must be omitted. topic and err are the results of
 // routing the row. publishedBeforeSkip is true if the operator skipped the row's topic, but this row was no longer
 // waiting by then. name is the text of the transaction's GTID, and row is the row's number in the transaction.
-func (r *rereadFilter) alreadyPublished(topic string, err error, publishedBeforeSkip bool, name []byte, row int) bool {
+func (r *rereadFilter) omitIfPublished(topic string, err error, publishedBeforeSkip bool, name []byte, row int) bool {
 	if poison, ok := errors.AsType[*router.Poison](err); ok {
 		topic = validTopicOrEmpty(poison.Topic) // during the stall, the row's dead letter was counted under this topic
 	}

@@ -66,7 +66,7 @@ func TestARowIsLeftOutAfterAStallOnlyIfThatVeryRowWasPublished(t *testing.T) {
 		e := newRowDecider(s.session)
 		e.beginTransaction(tx)
 
-		got := e.rereadFilter != nil && e.rereadFilter.alreadyPublished("orders", c.err, c.spared, nil, 0)
+		got := e.rereadFilter != nil && e.rereadFilter.omitIfPublished("orders", c.err, c.spared, nil, 0)
 		if got != c.leftOut || failures.rows != c.retries {
 			t.Errorf("%s: the row is left out: %t, and %d failures are forgotten", name, got, failures.rows)
 		}

@@ -29,7 +29,7 @@ import (
 // Listed were only 1 to 15, the skip would cover every row of the topic in the transactions 16 to 20.
 //
 // The extendSkip functions build a skip between two sessions. During the next session, the pump and the marker call
-// find for the rows that they read, and remainingAfter drops the skip once no later row can need it.
+// findAndCount for the rows that they read, and remainingAfter drops the skip once no later row can need it.
 
 // topicSkips are the skips of topics that a session applies. The set of skips does not change while the session runs.
 type topicSkips struct {
@@ -39,13 +39,13 @@ type topicSkips struct {
 	checkCanMarkFailed func() error           // returns an error if the current polled row cannot be marked as failed
 }
 
-// find returns the skip that covers the record rec, or nil. The record's row has the number n in the transaction or
-// batch from. In poll mode, find also counts the row as skipped or ends the request, so it must be called only once for
+// findAndCount returns the skip that covers the record rec, or nil. The record's row has the number n in the transaction or
+// batch from. In poll mode, findAndCount also counts the row as skipped or ends the request, so it must be called only once for
 // each row.
 //
 // If no skip covers the row, publishedBeforeSkip reports whether the row is in the transactions of a skip of its topic,
 // but was no longer waiting when the operator made that skip. The pump can then omit the row as already published.
-func (s *topicSkips) find(rec *router.Record, from *origin, n int) (_ *checkpoint.TopicSkip, publishedBeforeSkip bool) {
+func (s *topicSkips) findAndCount(rec *router.Record, from *origin, n int) (_ *checkpoint.TopicSkip, publishedBeforeSkip bool) {
 	// isPending is false for a nil request.
 	if r := s.pollRequest; r.isPending() && r.Topic == rec.Topic {
 		// In poll mode, the mark in the table is the only record of the skip. If it cannot be written, the skip ends.
@@ -162,7 +162,7 @@ func extendSkipToRecord(skip *checkpoint.TopicSkip, sink stall.Sink, rec *router
 // extendSkipToDuplicates makes a skip cover all rows of its topic that a session starting from c would publish again.
 //
 // The session reads the transactions after c.GTIDSet again. The skip does not cover a row in them that Kafka already
-// has, and find reports publishedBeforeSkip for that row. What the pump does then depends on c.Stalled.Through, the
+// has, and findAndCount reports publishedBeforeSkip for that row. What the pump does then depends on c.Stalled.Through, the
 // transactions whose rows are published apart from those of the stalled topics:
 //   - Within those transactions, the pump omits the row.
 //   - Beyond them, the marker remembers no failed rows, so the pump does not omit the row. The row would be sent to the
@@ -226,7 +226,7 @@ func (s *stalls) newFailureClassifier(
 
 		// The origin has no commit time on purpose. Another server may report a later time for the same transaction. The skip
 		// would then not match, and the marker would treat a discarded row as published.
-		if skip, _ := skips.find(&rec, &origin{id: tx.GTID}, row.Number); skip != nil {
+		if skip, _ := skips.findAndCount(&rec, &origin{id: tx.GTID}, row.Number); skip != nil {
 			return reasonTopicSkipped, nil
 		}
 		return "", nil

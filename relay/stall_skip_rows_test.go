@@ -80,7 +80,7 @@ func TestASkipCoversOnlyTheRowsThatWereWaiting(t *testing.T) {
 				for row := range strings.FieldsSeq(rows) {
 					rec := record(row)
 					id, n, _ := parseRowPosition(string(rec.Headers[0].Value))
-					if found, spared := skips.find(rec, &origin{id: id}, n); (found != nil) != wantCovered || spared != wantSpared {
+					if found, spared := skips.findAndCount(rec, &origin{id: id}, n); (found != nil) != wantCovered || spared != wantSpared {
 						t.Errorf("row %s: covered %t, spared %t", row, found != nil, spared)
 					}
 				}
@@ -103,7 +103,7 @@ func TestASkipDoesNotDropTheRowsThatAReloadReroutes(t *testing.T) {
 		l.dropOutdatedStall(c)
 		l.planTopicSkip(c)
 		skips, from := topicSkips{stored: c.TopicSkips}, origin{id: gtid.GTID{UUID: stalledSource, Number: 20}}
-		if skip, _ := skips.find(&router.Record{Topic: "t"}, &from, 0); (skip != nil) != wantDropped {
+		if skip, _ := skips.findAndCount(&router.Record{Topic: "t"}, &from, 0); (skip != nil) != wantDropped {
 			t.Errorf("%s rules: dropped %t", rules, skip != nil)
 		}
 	}

@@ -136,7 +136,7 @@ func TestASkipOfATopicEndsAtItsBounds(t *testing.T) {
 			from.batch, position.Snapshot = struct{ RowBatch }{}, &checkpoint.Snapshot{}
 		}
 
-		skip, _ := skips.find(&router.Record{Topic: "orders"}, &from, 0)
+		skip, _ := skips.findAndCount(&router.Record{Topic: "orders"}, &from, 0)
 		if stays := len(skips.remainingAfter(position)) > 0; (skip != nil) != c.covers || stays != c.stays {
 			t.Errorf("%s: the skip covers the row: %t, and stays after it: %t", name, skip != nil, stays)
 		}
@@ -151,7 +151,7 @@ func TestAPolledRowIsSkippedOnlyIfItsTableCanRecordThat(t *testing.T) {
 		skipped bool
 	}{{"orders", nil, true}, {"other", nil, false}, {"orders", errors.New("no column"), false}, {"orders", nil, false}} {
 		skips.checkCanMarkFailed = func() error { return row.err }
-		if skip, _ := skips.find(&router.Record{Topic: row.topic}, &origin{}, 0); (skip != nil) != row.skipped {
+		if skip, _ := skips.findAndCount(&router.Record{Topic: row.topic}, &origin{}, 0); (skip != nil) != row.skipped {
 			t.Errorf("row %d is skipped: %t", i, skip != nil)
 		}
 	}

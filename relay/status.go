@@ -164,7 +164,7 @@ func (r *Relay) Status() Status {
 		st.LastError = cmp.Or(st.Halted, st.LeaseErr, st.Checkpoint.Error, Sentence(r.health.probeFailure()))
 		found.addWithWarning(&st, r.standbyWarnings()...)
 		e := observations{probe: r.health.probeResult(), probeFailingSince: r.health.failureBegan(), store: storeErr}
-		found.setReadiness(&st, idleBlockers(&st, lease, waiting != notWaiting, e))
+		found.setReadiness(&st, blockersWithoutSession(&st, lease, waiting != notWaiting, e))
 		if st.Halted == "" && (lease.Other || waiting != notWaiting) {
 			r.describeStandby(&st, lease, found)
 		}
@@ -251,7 +251,7 @@ func (s *session) describe(st *Status, src binlog.Status, sink SinkStats, found 
 		lag = max(lag, time.Since(oldest))
 		st.Sink.InFlightTransactions = p.InFlight + 1
 	}
-	if since := s.progress.tableWaits.Load(); since > 0 {
+	if since := s.progress.tableWaitingSince.Load(); since > 0 {
 		lag, st.CaughtUp = max(lag, time.Since(time.UnixMicro(since))), false
 	}
 	if s.progress.inSnapshot.Load() {
@@ -287,7 +287,7 @@ func readingStopped(exactlyOnce bool) problem.Problem {
 func (s *session) lag(st *Status, following bool, p checkpoint.Position) time.Duration {
 	since := func(micros int64) time.Duration { return time.Since(time.UnixMicro(micros)) }
 	var storedCommit int64
-	s.saved.update(func() { storedCommit = s.saved.place().Micros })
+	s.saved.withLock(func() { storedCommit = s.saved.place().Micros })
 	switch caughtUpAt := s.progress.caughtUpAt.Load(); {
 	case p.InFlight > 0:
 		return since(p.OldestCommitMicros)

@@ -37,7 +37,7 @@ func (s *session) describeMeasurements(st *Status, sink SinkStats, m measurement
 	// While other topics are stalled, the oldest record is one of theirs.
 	acknowledged := sink.OldestAge < promptAck || len(sink.Stalled) > 0
 	m.note(problem.MeasuredIf(acknowledged), problem.TopicStalled, problem.KafkaUnavailable)
-	m.note(problem.MeasuredIf(s.progress.tableWaits.Load() == 0), problem.TableFailing)
+	m.note(problem.MeasuredIf(s.progress.tableWaitingSince.Load() == 0), problem.TableFailing)
 	m.note(problem.MeasuredIf(s.headroom.isKnown()), problem.PurgeNear)
 
 	for _, part := range s.cleanups {

@@ -71,8 +71,8 @@ func firstReason(o *Options, st *Status, blockers []blocker) (Cause, string) {
 	return "", ""
 }
 
-// idleBlockers returns why an instance without a session is not ready. A standby that could take over is ready.
-func idleBlockers(st *Status, lease LeaseState, waiting bool, e observations) []blocker {
+// blockersWithoutSession returns why an instance without a session is not ready. A standby that could take over is ready.
+func blockersWithoutSession(st *Status, lease LeaseState, waiting bool, e observations) []blocker {
 	// An instance that has yielded needs a second to see who holds the lease. Its problem has not ended meanwhile.
 	requestingAgain := !lease.Held && lease.Err == nil && e.probe != nil && !errors.Is(e.probe, errNotProbed)
 	switch {
