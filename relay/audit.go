@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -19,7 +18,6 @@ import (
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/table/rulehistory"
-	"outbox-relay/router"
 )
 
 // AuditStatus says how far rows have been read back from Kafka.
@@ -182,8 +180,9 @@ func (s *session) doneWith(transactions *gtid.Set, at time.Time) bool {
 		// Polling has no GTIDs, so compare times. Read held after p, because held counts a row before the tracker
 		// advances past it.
 		oldest, held := s.stalls.held.Oldest()
-		return s.progress.caughtUpAt.Load() >= at.UnixMicro() && (!held || !oldest.Before(at)) &&
-			(p.InFlight == 0 || p.OldestCommitMicros >= at.UnixMicro())
+		olderRowHeld := held && oldest.Before(at)
+		olderRowInFlight := p.InFlight != 0 && p.OldestCommitMicros < at.UnixMicro()
+		return s.progress.caughtUpAt.Load() >= at.UnixMicro() && !olderRowHeld && !olderRowInFlight
 	}
 
 	if s.progress.inSnapshot.Load() || !p.Set.ContainsSet(transactions) {
@@ -209,11 +208,4 @@ func (s *session) describeAudit(st *Status, found *problemCollector) {
 		st.Audit = new(s.auditor.Status())
 		found.addWithWarning(st, problem.FromLines(st.Audit.Warnings, st.Audit.Problems, problem.AuditFailing)...)
 	}
-}
-
-// isReproducible reports whether the row and the rules alone show that the row is poison, or a skip of its topic covers
-// it.
-func (p *Poison) isReproducible() bool {
-	routed, ok := errors.AsType[*router.Poison](p.Err)
-	return ok && routed.Reason != router.ReasonSchemaMismatch
 }

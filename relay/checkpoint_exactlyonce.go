@@ -105,7 +105,9 @@ func (c *committer) cut(ctx context.Context) error {
 	// The checkpoint becomes visible together with the records, so it can treat all of them as acknowledged. If the cut
 	// falls inside a source transaction or a batch, the checkpoint also says how many of those rows it includes.
 	mark, position := c.progress.tracker.Mark()
-	next, err := c.saver.build(position, c.rowCount != c.rowCountAtCut, func(uint64) bool { return true })
+	hasNewRows := c.rowCount != c.rowCountAtCut
+	allAcked := func(uint64) bool { return true }
+	next, err := c.saver.build(position, hasNewRows, allAcked)
 	switch {
 	case next == nil:
 		return err
@@ -156,16 +158,4 @@ func (c *committer) commitPending(ctx context.Context) error {
 	c.committed.Store(true)
 	c.progress.committed(x.mark)
 	return nil
-}
-
-// knownPoison is a row that the broker rejected inside a Kafka transaction. The next session halts before it, so that
-// the earlier rows can be committed.
-type knownPoison struct {
-	poison *Poison
-	row    int
-}
-
-// reached reports whether a row is the poison row or a later one of its transaction. k may be nil.
-func (k *knownPoison) reached(name []byte, row int) bool {
-	return k != nil && row >= k.row && string(name) == k.poison.GTID
 }

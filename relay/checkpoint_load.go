@@ -89,14 +89,16 @@ func (l *loader) carryOver(again *restart, term uint64) {
 func (l *loader) nextSession(ctx context.Context) (*session, error) {
 	r := l.relay
 	defer r.setStoreError(nil)
-	for failures, fenced, logged := 1, 0, false; ; failures++ {
+	fenced := 0
+	logged := false
+	for failures := 1; ; failures++ {
 		if err := awaitHeldLease(ctx, r.opts.Lease); err != nil {
 			return nil, err
 		}
 		term := r.opts.Lease.State().Term
 		s, err := l.claim(ctx, term)
 
-		var storeErr *checkpoint.Error
+		storeErr, fromStore := errors.AsType[*checkpoint.Error](err)
 		switch {
 		case err == nil, ctx.Err() != nil:
 			return s, err
@@ -112,7 +114,7 @@ func (l *loader) nextSession(ctx context.Context) (*session, error) {
 				return nil, errTakenOver
 			}
 			l.fencedTerm = term
-		case errors.As(err, &storeErr) && (storeErr.Passing || storeErr.Denied && l.isEstablished()):
+		case fromStore && storeErr.Passing, fromStore && storeErr.Denied && l.isEstablished():
 			if !logged {
 				r.log.Warn("cannot use the checkpoint store; retrying", "err", Sentence(err))
 				logged = true
@@ -190,7 +192,8 @@ func (l *loader) claim(ctx context.Context, term uint64) (*session, error) {
 	// Adjust the checkpoint to the operator's requests, and to the present rules and tables.
 	if skip != nil {
 		skip.apply(c)
-		l.knownPoison, l.permit = nil, skip.plan.permit
+		l.knownPoison = nil // the row is skipped or tried again, so the session must not halt before it
+		l.permit = skip.plan.permit
 	}
 	l.checkBehindKafka(ctx, c, r.history.last.Load() == nil)
 	if h := r.opts.RuleHistory; h != nil && h.FollowRenames != nil {
@@ -211,7 +214,7 @@ func (l *loader) claim(ctx context.Context, term uint64) (*session, error) {
 	c.RuleHistory = r.opts.RuleHistory.Continue(ctx, c, time.Now())
 	permit := l.planPermit(c)
 
-	l.token = c.FencingToken + 1
+	l.token = nextToken(c)
 	s, err := newSession(r, l.store, c, term)
 	if err != nil {
 		return nil, err
@@ -285,7 +288,9 @@ func (l *loader) planPermit(c *checkpoint.Checkpoint) *poisonrows.PermitCursor {
 func (l *loader) load(ctx context.Context, skip *skipRequest) (*checkpoint.Checkpoint, error) {
 	r := l.relay
 	c, err := l.store.Load(ctx)
-	absent, last := errors.Is(err, checkpoint.ErrNotFound), r.history.last.Load()
+	absent := errors.Is(err, checkpoint.ErrNotFound)
+	last := r.history.last.Load()
+	confirmedByOperator := skip != nil && skip.halt.lastStored() != nil
 	switch {
 	case err == nil:
 		r.history.last.Store(c)
@@ -296,7 +301,7 @@ func (l *loader) load(ctx context.Context, skip *skipRequest) (*checkpoint.Check
 		return nil, &lostCheckpoint{cause: err, stoodBy: true}
 	case absent && last == nil:
 		return l.firstCheckpoint(ctx)
-	case absent && l.token > 0, skip != nil && skip.halt.lastStored() != nil:
+	case absent && l.token > 0, confirmedByOperator:
 		// This instance has been the leader since it stored last, or the operator has confirmed the position.
 		r.log.Warn(msgRestoring, "position", last.GTIDSet.String())
 		return editable(last), nil

@@ -113,7 +113,9 @@ func (s *saver) save(ctx context.Context) error {
 	// The tracker advances past the held records of stalled topics, so the position must come from held.
 	progress := s.held.Progress(server)
 	p := progress.Position
-	s.dirty = s.dirty || refresh && !s.saved.set.Equal(p.Set)
+	if refresh && !s.dirty {
+		s.dirty = !s.saved.set.Equal(p.Set)
+	}
 	c, err := s.build(p, s.dirty, s.isAcked)
 	if c == nil {
 		return err
@@ -155,20 +157,20 @@ func (s *saver) build(
 	topics := s.currentTopicState()
 	cluster := s.cluster.check()
 	// In binlog mode, the first row moves the position, and that save stores the cluster too. Polling has no position.
-	force = force || s.opts.OpenPoller != nil && cluster != s.history.storedCluster()
+	clusterNeedsSave := s.opts.OpenPoller != nil && cluster != s.history.storedCluster()
 	var audit json.RawMessage
 	if s.auditState != nil {
 		audit = s.auditState() // after p, so that it has the rows that were skipped before p
 	}
 	losses, storedLosses := s.history.losses.openAndStored()
-	listed, changed := s.problems.NextCheckpoint(s.history.last.Load())
+	listed, problemsChanged := s.problems.NextCheckpoint(s.history.last.Load())
 
 	// If nothing has changed, the stored checkpoint counts as fresh without a write.
-	force = force || changed || topics.ids != s.history.storedTopicState().ids // offsets alone are not worth a save
+	topicsChanged := topics.ids != s.history.storedTopicState().ids // offsets alone are not worth a save
 	same := bytes.Equal(columns, s.columns) && bytes.Equal(servers, s.servers) && paused.Equal(s.paused) &&
 		losses.Equal(storedLosses) && bytes.Equal(audit, s.audit)
-	force = force || s.uncertain || s.rules.Changed()
-	if same && !force && p.Generation == s.generation && !s.markingChanged() {
+	mustSave := force || s.uncertain || clusterNeedsSave || problemsChanged || topicsChanged || s.rules.Changed()
+	if same && !mustSave && p.Generation == s.generation && !s.markingChanged() {
 		s.saved.withLock(func() { s.saved.at, s.saved.err = time.Now(), nil })
 		s.pause.setSaved(paused) // a resume may have undone a pause before its save
 		s.history.losses.setSaved(losses)
@@ -198,8 +200,10 @@ func (s *saver) build(
 
 	c.RuleHistory = s.rules.State(c)
 	// A finished snapshot is kept until the position reaches its end, so that a new session can count the overlap.
-	if x := p.Snapshot; x.Reading() || x != nil && !p.Set.ContainsSet(x.Ended) {
-		c.Snapshot = x
+	finished := p.Snapshot != nil && !p.Snapshot.Reading()
+	overlapUnread := finished && !p.Set.ContainsSet(p.Snapshot.Ended)
+	if p.Snapshot.Reading() || overlapUnread {
+		c.Snapshot = p.Snapshot
 	}
 	if s.marking != nil {
 		if c.Marking, err = s.marking.State(p.Set, acked); err != nil {
@@ -294,8 +298,12 @@ func (s *saver) verifyToken(ctx context.Context) error {
 
 // savedByOther reports whether another instance saved c after this one chose its token.
 func savedByOther(c *checkpoint.Checkpoint, token uint64, instance string) bool {
-	return c.FencingToken > token || c.FencingToken == token && c.Instance != instance
+	choseSameToken := c.FencingToken == token && c.Instance != instance
+	return c.FencingToken > token || choseSameToken
 }
+
+// nextToken returns the fencing token of a session that continues from c.
+func nextToken(c *checkpoint.Checkpoint) uint64 { return c.FencingToken + 1 }
 
 // saveBeforeStop prepares the store for the next start, after a clean stop with nothing in flight. It stores the
 // changes that were not worth a save of their own, and restores a checkpoint that was deleted while the relay was idle.

@@ -55,7 +55,8 @@ func (s *session) attachMarking(o *afterpublish.Options, c *checkpoint.Checkpoin
 		for _, p := range cleaner.Problems() {
 			stats.addWarning(p)
 		}
-		if (cleaner.HasWork() || o.Rules.Delay() > 0) && s.auditor == nil && o.LossHolds() { // an audit says so itself
+		deletesLater := cleaner.HasWork() || o.Rules.Delay() > 0
+		if deletesLater && s.auditor == nil && o.LossHolds() { // an audit reports this wait itself
 			stats.addWarning(retentionWaits)
 		}
 	})
@@ -95,8 +96,10 @@ func (s *session) mayMark() bool { return s.allowed() && s.pause.pausedSince().I
 // isNearBinlogEnd reports whether the relay has ended its snapshot, and has read the binlog up to a short while ago.
 func (s *session) isNearBinlogEnd() bool {
 	p := s.progress
-	return p.caughtUp.Load() && !p.inSnapshot.Load() &&
-		(!p.unread.Load() || time.Since(time.UnixMicro(p.caughtUpAt.Load())) < maxLagForDelete)
+	if !p.caughtUp.Load() || p.inSnapshot.Load() {
+		return false
+	}
+	return !p.unread.Load() || time.Since(time.UnixMicro(p.caughtUpAt.Load())) < maxLagForDelete
 }
 
 var retentionWaits = problem.New(problem.RetentionFailing,

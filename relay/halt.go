@@ -273,8 +273,9 @@ func (h *HaltError) status() HaltStatus {
 
 // retryable reports whether the state of a server causes the halt, so that it can end without an operator.
 func (h *HaltError) retryable() bool {
-	var source *binlog.SourceError
-	return errors.As(h.Source, &source) && source.Retry || errors.As(h.Source, new(*lostCheckpoint))
+	source, ok := errors.AsType[*binlog.SourceError](h.Source)
+	sourceMayRecover := ok && source.Retry
+	return sourceMayRecover || errors.As(h.Source, new(*lostCheckpoint))
 }
 
 func haltRetryDelay(failures int) time.Duration {
@@ -339,7 +340,8 @@ func Sentence(err error) string {
 		return ""
 	}
 	h, halted := errors.AsType[*HaltError](err)
-	if hint := storeHint(err); hint != "" && (!halted || storeHint(h) == "") {
+	haltHasHint := halted && storeHint(h) != "" // the text of a halt includes its advice
+	if hint := storeHint(err); hint != "" && !haltHasHint {
 		return problem.Join(err.Error(), hint)
 	}
 	return err.Error()
@@ -377,7 +379,8 @@ func (s *haltState) set(h *HaltError) {
 	}
 
 	h.command = s.opts.commandToResolve(h)
-	h.remedy, h.noDeadLetter = new(s.opts.remedyFor(h)), s.opts.missingTopic(context.Background(), h.Poison) != ""
+	h.remedy = new(s.opts.remedyFor(h))
+	h.noDeadLetter = s.opts.missingTopic(context.Background(), h.Poison) != ""
 	now := h.status()
 
 	// h is complete, and must not change from here on, because other goroutines read it without the lock.

@@ -63,10 +63,11 @@ func (s *session) openBinlog() error {
 
 	in := &binlogInput{
 		pump: s.pump, Source: source, follower: s.follower, partial: s.saver.partial, updates: updates,
-		duplicates: duplicateWatch{opts: s.opts, log: s.log, problems: s.saver.problems, highestIDs: map[string]uint64{}},
+		readBeforeHalt: s.readBeforeHalt,
+		duplicates:     duplicateWatch{opts: s.opts, log: s.log, problems: s.saver.problems, highestIDs: map[string]uint64{}},
 	}
 	in.overlap = newOverlap(start.Snapshot, start.Set, s.log, s.metrics.overlap)
-	in.opened, in.readBeforeHalt = time.Now(), s.readBeforeHalt
+	in.opened = time.Now()
 	s.input, s.saver.source = in, source
 
 	if start.Snapshot.Reading() {
@@ -83,9 +84,12 @@ func (in *binlogInput) run(ctxs inputContexts) error {
 		tx, err := in.Next(ctxs.unpaused)
 		if err == nil {
 			err = in.handleTransaction(ctxs.read, ctxs.enqueue, tx)
-		} else if err = ctxs.orPaused(in.pump.retry.await(ctxs.unpaused, err)); errors.Is(err, errPaused) {
-			// The relay will not see the rows that are committed during the pause, so it is not caught up.
-			in.pump.progress.unread.Store(true)
+		} else {
+			err = ctxs.orPaused(in.pump.retry.await(ctxs.unpaused, err))
+			if errors.Is(err, errPaused) {
+				// The relay will not see the rows that are committed during the pause, so it is not caught up.
+				in.pump.progress.unread.Store(true)
+			}
 		}
 		if err != nil {
 			return err
@@ -143,7 +147,9 @@ func (in *binlogInput) handleTransaction(read, enqueue context.Context, tx *binl
 	}
 
 	// The end of a stale binlog is not the end of what was committed. A frozen primary can still be drained.
-	if s := in.Status(); s.Stale != "" && !(s.Idle && p.opts.UntilCaughtUp) {
+	source := in.Status()
+	drainsReadOnlyPrimary := source.Idle && p.opts.UntilCaughtUp
+	if source.Stale != "" && !drainsReadOnlyPrimary {
 		return nil
 	}
 	p.progress.reachedEnd(tx)
@@ -190,9 +196,11 @@ func (in *binlogInput) publishRows(ctx context.Context, tx *binlog.Transaction) 
 	}
 
 	// Open the tracker entry, and tell the pump where the following rows come from.
-	p.from = origin{seq: p.tracker.Begin(t), name: tx.GTIDText, commitMicros: originalCommitTime(&t)}
-	p.from.id, p.from.readMicros = tx.GTID, tx.CommitMicros
-	p.from.fromBinlog, p.from.countsAlone = true, tx.Alone && !in.wasReadEarlier(tx.GTID)
+	seq := p.tracker.Begin(t)
+	p.from = origin{
+		seq: seq, name: tx.GTIDText, id: tx.GTID, commitMicros: originalCommitTime(&t), readMicros: tx.CommitMicros,
+		fromBinlog: true, countsAlone: tx.Alone && !in.wasReadEarlier(tx.GTID),
+	}
 
 	// The checkpoint may refer to single rows of this transaction: skipped rows, and first rows that are already
 	// published. The commit time must match too, because a server can reuse a GTID.
@@ -233,7 +241,8 @@ func (in *binlogInput) publishRows(ctx context.Context, tx *binlog.Transaction) 
 // wasReadEarlier reports whether an earlier session is known to have read a transaction and counted its rows. A stall,
 // or a row that Kafka has rejected, keeps the checkpoint from advancing, so the next session reads those rows again.
 func (in *binlogInput) wasReadEarlier(id gtid.GTID) bool {
-	return in.readBeforeHalt != nil && in.readBeforeHalt.Contains(id) || in.pump.decider.wasReadDuringStall(id)
+	readBeforeHalt := in.readBeforeHalt != nil && in.readBeforeHalt.Contains(id)
+	return readBeforeHalt || in.pump.decider.wasReadDuringStall(id)
 }
 
 // originalCommitTime returns the commit time if it is the same on every server, and otherwise 0.

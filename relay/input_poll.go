@@ -144,7 +144,8 @@ func (in *pollInput) nextBatch(read, enqueue context.Context) error {
 
 	for _, row := range rows {
 		seq := p.tracker.BeginRows(min(row.Claim.Since.UnixMicro(), caughtUpAt.UnixMicro()))
-		in.claim, p.row, p.from = row.Claim, row.Row, origin{seq: seq, name: row.Claim.Position}
+		in.claim = row.Claim
+		p.row, p.from = row.Row, origin{seq: seq, name: row.Claim.Position}
 		// Register the claim first, because the acknowledgement can arrive before publishRow returns.
 		in.mu.Lock()
 		in.claims[seq] = row.Claim

@@ -88,7 +88,8 @@ func (in *snapshotInput) nextBatch(read, enqueue context.Context) error {
 
 	// A batch can be resumed after any row, so after a halt its entry is closed with the rows before the halted row.
 	halt := in.publishRows(enqueue, batch)
-	if halt != nil && (!isHalt(halt) || p.from.rowsDone == 0) {
+	haltedAfterRows := halt != nil && isHalt(halt) && p.from.rowsDone > 0
+	if halt != nil && !haltedAfterRows {
 		return halt
 	}
 	end, err := snapshotAfter(batch, p.from.rowsDone)
@@ -145,7 +146,7 @@ func (in *snapshotInput) publishRows(ctx context.Context, batch RowBatch) error 
 		p.from.onEnqueued = in.follower.SnapshotRowEnqueued
 	}
 
-	for ; ; p.from.rowsDone++ {
+	for {
 		ok, err := batch.NextRow(&p.row)
 		if err != nil {
 			return p.opts.classify(err)
@@ -162,6 +163,7 @@ func (in *snapshotInput) publishRows(ctx context.Context, batch RowBatch) error 
 		if _, err := p.publishRow(ctx, now); err != nil {
 			return err
 		}
+		p.from.rowsDone++
 	}
 }
 

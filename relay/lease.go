@@ -64,7 +64,8 @@ func (r *Relay) watchLeader(ctx context.Context) {
 
 // awaitFirstSave reports whether peek finds a checkpoint before ctx ends. It sets overdue after firstSaveWait.
 func (r *Relay) awaitFirstSave(ctx context.Context, peek func(context.Context) error, overdue *atomic.Bool) bool {
-	for emptySince, attempt := time.Now(), 1; ctx.Err() == nil; attempt++ {
+	emptySince := time.Now()
+	for attempt := 1; ctx.Err() == nil; attempt++ {
 		switch err := peek(ctx); {
 		case err == nil:
 			return true
@@ -108,8 +109,8 @@ func (r *Relay) describeStandby(st *Status, lease LeaseState, list *problemColle
 
 	// A standby that shares the leader's file waits for that file, and not for the lease.
 	ownFile := !r.opts.SharedStore && r.opts.Check != nil && r.opts.OpenPoller == nil
-	apart := ownFile || r.history.storeUnshared.Load()
-	if st.Reason == "" && lease.Other && apart {
+	storesDiffer := ownFile || r.history.storeUnshared.Load()
+	if st.Reason == "" && lease.Other && storesDiffer {
 		list.addWithWarning(st, problem.New(problem.StandbyUnfit,
 			"the active instance does not use this standby's checkpoint store, "+
 				"so a failover would publish duplicates", sharingSteps...))
@@ -212,5 +213,8 @@ func (o *Options) unwatched(tables []string) []string {
 
 // isPublished reports whether a rule covers a table, or another source has taken it over.
 func (o *Options) isPublished(table string) bool {
-	return router.Watches(o.Tables, table) || o.Wiring.TakenOver != nil && router.Watches(o.Wiring.TakenOver(), table)
+	if router.Watches(o.Tables, table) {
+		return true
+	}
+	return o.Wiring.TakenOver != nil && router.Watches(o.Wiring.TakenOver(), table)
 }

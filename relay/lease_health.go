@@ -86,7 +86,8 @@ func (m *healthMonitor) run(ctx context.Context, yield func()) {
 
 		// One failed test may be a brief fault, so only several in a row lead to a yield.
 		err := m.reasonToYield(ctx, lease)
-		if strikes = append(strikes, began); err == nil {
+		strikes = append(strikes, began)
+		if err == nil {
 			strikes = nil
 		}
 		if len(strikes) >= yieldAfter && m.confirmYield(ctx, strikes[0]) {

@@ -195,7 +195,8 @@ func (o *Options) exitsOn(h *HaltError) bool {
 	if source, ok := errors.AsType[*binlog.SourceError](h.Source); ok && source.Unconfirmed {
 		mustStay = true
 	}
-	return o.UntilCaughtUp || o.ExitOnHalt && !mustStay
+	exitsOnHalt := o.ExitOnHalt && !mustStay
+	return o.UntilCaughtUp || exitsOnHalt
 }
 
 // withFlags returns a complete command with the flags with which the relay was started, such as --config.

@@ -95,6 +95,13 @@ func (p *Poison) isPredictableFromBinlog() bool {
 	return logged && (p.Reason == string(poisonrows.TooLarge) || errors.As(p.Err, new(*router.Poison)))
 }
 
+// isReproducible reports whether the row and the rules alone show that the row is poison, or a skip of its topic covers
+// it.
+func (p *Poison) isReproducible() bool {
+	routed, ok := errors.AsType[*router.Poison](p.Err)
+	return ok && routed.Reason != router.ReasonSchemaMismatch
+}
+
 // cutPosition splits a position of the form name#n. The name is a GTID, or identifies a row that was read with SELECT.
 // The latter contains the row's key, which may itself contain a #.
 func cutPosition(position string) (name, row string) {

@@ -188,7 +188,8 @@ func (c *problemCollector) addWaitingRows(st *Status) {
 		// Countable lets WithFix offer to publish the corrected rows. That requires fix to count all waiting rows in advance,
 		// which it cannot do if some may come from a snapshot.
 		inSnapshot := st.Snapshot != nil || c.checkpointInSnapshot
-		p.Steps, p.Countable = slices.Clip(p.Steps), !inSnapshot
+		p.Countable = !inSnapshot
+		p.Steps = slices.Clip(p.Steps)
 		// Polling and snapshots read the rows from the table again after a restart, so they would see an UPDATE.
 		if st.Source.Mode == "poll" || inSnapshot {
 			correct := "if the rows name a wrong topic, correct them in their table with one UPDATE, and restart"

@@ -59,7 +59,8 @@ func (o *Options) topicRowsAlreadyListed(topic, table string, c *checkpoint.Chec
 	// written tracks the topics for which Kafka has acknowledged a record, and c.TopicIDs is its stored form. The topic is
 	// certainly unwritten only if c.TopicIDs is empty, or if Lacks reports that only other topics were written.
 	written := o.Wiring.Topics
-	if written == nil || c.TopicIDs != "" && !written.Lacks(topic) { // the topic may have been written
+	neverWritten := written != nil && (c.TopicIDs == "" || written.Lacks(topic))
+	if !neverWritten {
 		return false
 	}
 

@@ -49,7 +49,8 @@ type PossibleLoss struct {
 
 // Warning returns the line for Status.Warnings.
 func (p PossibleLoss) Warning() string {
-	return fmt.Sprintf("possible loss %s: %s; %s", p.ID, p.Message, p.commands().LossSteps(false).Line())
+	const includeRepair = false
+	return fmt.Sprintf("possible loss %s: %s; %s", p.ID, p.Message, p.commands().LossSteps(includeRepair).Line())
 }
 
 // Problem returns the loss as an entry for Status.Problems.

@@ -80,7 +80,8 @@ type updatedRowRecorder struct {
 // name. A new session drops the stored row lists of updated rows for such a table.
 func (o *Options) ignoresUpdates(table string) bool {
 	name, err := router.ParseTableName(table)
-	return err == nil && o.Updates.Silences(name, true)
+	const foldCase = true
+	return err == nil && o.Updates.Silences(name, foldCase)
 }
 
 // add records the updated rows of the transaction id. It must be called before a checkpoint can advance past that

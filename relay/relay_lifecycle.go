@@ -329,7 +329,8 @@ func (r *Relay) waitStore(ctx context.Context) (checkpoint.Store, error) {
 func (r *Relay) waitLease(ctx context.Context, ended <-chan error) error {
 	stopWatching := func() {}
 	defer func() { stopWatching() }()
-	for logged := false; ; {
+	logged := false
+	for {
 		// Get the channel before the state, so that no change between the two calls is missed.
 		changed := r.opts.Lease.Changed()
 		switch s := r.opts.Lease.State(); {

@@ -132,7 +132,9 @@ func (r *Relay) Pause(ctx context.Context) (string, error) {
 	r.saveSoon()
 	halted := r.Status().Halted != "" // a halted relay reads nothing, although its pump does not wait for a resume
 	done := func() bool {
-		return r.pause.since.IsZero() || (r.pause.pumpWaits || halted) && !r.pause.unsaved
+		resumed := r.pause.since.IsZero()
+		notReading := r.pause.pumpWaits || halted
+		return resumed || (notReading && !r.pause.unsaved)
 	}
 	if err := r.pause.waitUntil(ctx, done); err != nil {
 		return "", r.pauseError("paused", "a transaction is still being published")

@@ -92,8 +92,8 @@ func (r *Relay) stuckPart(st *Status) string {
 	pump, acks, saver := a.pump.stuckPhase(&last[0]), a.acks.stuckPhase(&last[1]), a.saver.stuckPhase(&last[2])
 
 	// While the relay is idle, the sink has no reason to block the pump.
-	idle := st.Ready && st.Sink.InFlightRecords == 0 && s.allowed() &&
-		(s.committer == nil || len(s.committer.commitSlot) == 0)
+	committing := s.committer != nil && len(s.committer.commitSlot) > 0
+	idle := st.Ready && st.Sink.InFlightRecords == 0 && s.allowed() && !committing
 	switch {
 	case pump == phaseWorking:
 		return "the pump"
@@ -130,7 +130,8 @@ func (r *Relay) supervise(ctx context.Context) error {
 
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
-	for w := &r.watchdog; ; {
+	w := &r.watchdog
+	for {
 		select {
 		case err := <-ended:
 			return err
@@ -189,7 +190,8 @@ const watchInterval = 500 * time.Millisecond
 func (r *Relay) watchStatus(ctx context.Context) {
 	t := time.NewTicker(watchInterval)
 	defer t.Stop()
-	loggedCause, loggedRole, near := CauseStarting, RoleStandby, false
+	loggedCause, loggedRole := CauseStarting, RoleStandby
+	warnedOfPurge := false
 	for {
 		select {
 		case <-ctx.Done():
@@ -200,12 +202,12 @@ func (r *Relay) watchStatus(ctx context.Context) {
 		s := r.checkProgress()
 
 		switch {
-		case s.PurgeNear != "" && !near:
+		case s.PurgeNear != "" && !warnedOfPurge:
 			r.log.Warn("binlogs that a restart needs may soon be purged", "reason", s.PurgeNear)
-		case s.PurgeNear == "" && near && s.Role == RoleActive:
+		case s.PurgeNear == "" && warnedOfPurge && s.Role == RoleActive:
 			r.log.Info("the binlogs that a restart needs are no longer about to be purged")
 		}
-		near = s.PurgeNear != ""
+		warnedOfPurge = s.PurgeNear != ""
 
 		switch {
 		case s.Cause == loggedCause && s.Role == loggedRole, s.Cause == CauseStarting:

@@ -50,8 +50,9 @@ func (r sessionRenames) KnownThrough(at time.Time) bool {
 	if r.session.opts.UntilCaughtUp && p.caughtUp.Load() {
 		return true
 	}
-	read := time.UnixMicro(p.caughtUpAt.Load() - max(p.lastAge.Load(), 0))
-	return read.Sub(at) > transitTime+r.session.currentInput().Status().ReplicaDelay
+
+	readThrough := time.UnixMicro(p.caughtUpAt.Load() - max(p.lastAge.Load(), 0))
+	return readThrough.Sub(at) > transitTime+r.session.currentInput().Status().ReplicaDelay
 }
 
 func (r sessionRenames) Bind(rules *router.Router, t *event.Table) (*router.Binding, error) {
@@ -108,14 +109,18 @@ func (p polledStrays) Among(tables []binlog.TableName, foldCase bool) (strays []
 	rules := p.session.saver.rules
 	rules.KeepPolled(func(t router.TableName) bool { return slices.Contains(tables, binlog.TableName(t)) })
 	renames := rules.Renames()
-	dismissed := map[router.TableName]bool{}
+	wanted := map[router.TableName]bool{}
 	for _, t := range renames.Strays(p.session.opts.Tables) {
-		dismissed[t.To] = t.Dismissed || !t.Polled
+		wanted[t.To] = t.Polled && !t.Dismissed
 	}
+
 	for _, table := range tables {
 		name := router.TableName(table)
-		unwanted, known := dismissed[name]
-		if known && !unwanted || !known && renames.IsVacated(name, p.session.opts.Tables, foldCase) {
+		search, recorded := wanted[name]
+		if !recorded {
+			search = renames.IsVacated(name, p.session.opts.Tables, foldCase)
+		}
+		if search {
 			strays = append(strays, table)
 		}
 	}

@@ -125,7 +125,7 @@ func newSession(r *Relay, store checkpoint.Store, c *checkpoint.Checkpoint, term
 		retired: newRetiredTables(c, r.recordLoss), origin: c.Origin, rules: r.opts.RuleHistory.NewRecorder(c),
 		problems: stored.NewSession(c, r.opts.ignoresUpdates),
 		store:    store, progress: s.progress, partial: partial, skips: s.poison.skips, saved: s.saved,
-		token: c.FencingToken + 1, columns: c.Columns, servers: c.Servers, dirty: true, requested: make(chan struct{}, 1),
+		token: nextToken(c), columns: c.Columns, servers: c.Servers, dirty: true, requested: make(chan struct{}, 1),
 	}
 	r.loadTopicState(c)
 	s.poison.onDropped = s.saver.recordDroppedRow
@@ -475,7 +475,8 @@ func (s *session) lastSave() error {
 // If the lease is lost and regained, its term changes, and allowed returns false. Another instance may have been active
 // meanwhile, so guardLease checks the stored fencing token before it confirms the new term.
 func (s *session) guardLease(ctx context.Context) {
-	for failures := 0; ctx.Err() == nil; {
+	failures := 0
+	for ctx.Err() == nil {
 		changed := s.opts.Lease.Changed()
 		l := s.opts.Lease.State()
 		if l.Other {

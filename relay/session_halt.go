@@ -58,7 +58,8 @@ func (s *session) halt(ctx, work context.Context, h *HaltError) error {
 	// Kafka may have rejected an earlier row during the drain. The operator must resolve that row first, or its key
 	// would get out of order.
 	p := s.rejected.Load()
-	if p != nil && p.GTID != "" && h.Poison != nil && h.Poison != p && s.halts.pendingSkip() == nil {
+	earlierRowRejected := p != nil && p.GTID != "" && p != h.Poison
+	if earlierRowRejected && h.Poison != nil && s.halts.pendingSkip() == nil {
 		s.metrics.poison.WithLabelValues(p.Reason).Inc()
 		h = &HaltError{Poison: p, commitMicros: s.pump.commitTimeOf(p.GTID)}
 		s.halts.set(h)
@@ -113,7 +114,10 @@ func (s *session) commitBeforeKnownPoison(ctx context.Context, h *HaltError) (in
 // awaitSkip saves the drained position and waits for a skip. It returns false if ctx ends first. The save must come
 // first because the source may no longer have what was read since the previous one.
 func (s *session) awaitSkip(ctx context.Context) bool {
-	for failures := 1; ctx.Err() == nil && (!s.allowed() || s.lastSave() != nil); failures++ {
+	for failures := 1; ctx.Err() == nil; failures++ {
+		if s.allowed() && s.lastSave() == nil {
+			break
+		}
 		_ = backoff.Sleep(ctx, backoff.Delay(failures, minRetry, s.opts.SaveInterval))
 	}
 	return async.Wait(ctx, s.halts.skipRequested()) == nil

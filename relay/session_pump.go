@@ -207,7 +207,8 @@ func (p *pump) sendToSink(ctx context.Context, rejected rejection) (enqueued boo
 	p.tracker.Published(seq, 1)
 
 	// The loop repeats with a dead letter, which the sink may reject too.
-	for rec := &p.rec; ; rejected = notRejected {
+	rec := &p.rec
+	for {
 		switch {
 		case rejected.poison == nil:
 			err = p.sink.Publish(ctx, rec, seq)
@@ -238,6 +239,7 @@ func (p *pump) sendToSink(ctx context.Context, rejected rejection) (enqueued boo
 			p.progress.wakeIfAdvanced(p.tracker.Acked([]uint64{seq}))
 			return false, err
 		}
+		rejected = notRejected // rec is the dead letter, which is published like a valid record
 	}
 }
 
@@ -305,7 +307,11 @@ func (p *pump) waitRoom(ctx context.Context) error {
 // commitTimeOf returns the original commit time of a transaction in flight, or 0.
 func (p *pump) commitTimeOf(name string) int64 {
 	id, err := gtid.Parse(name)
-	for seq := p.from.seq; err == nil && seq > 0; seq-- {
+	if err != nil { // the row is from a snapshot or from polling
+		return 0
+	}
+
+	for seq := p.from.seq; seq > 0; seq-- {
 		t, inFlight := p.tracker.Lookup(seq)
 		if t.Last == id {
 			return t.CommitMicros

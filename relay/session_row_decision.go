@@ -90,6 +90,18 @@ func (r *rowDecider) wasReadDuringStall(id gtid.GTID) bool {
 	return r.rereadFilter != nil && r.rereadFilter.replay.Seen(id)
 }
 
+// knownPoison is a row that the broker rejected inside a Kafka transaction. The next session halts before it, so that
+// the earlier rows can be committed.
+type knownPoison struct {
+	poison *Poison
+	row    int
+}
+
+// reached reports whether a row is the poison row or a later one of its transaction. k may be nil.
+func (k *knownPoison) reached(name []byte, row int) bool {
+	return k != nil && row >= k.row && string(name) == k.poison.GTID
+}
+
 // haltIfKnownPoison returns a *HaltError if Kafka rejected the current row in the previous session, and otherwise nil.
 func (r *rowDecider) haltIfKnownPoison(c *currentRow) error {
 	// reached is true for the rejected row and for any later row of its transaction, and false if knownPoison is nil.

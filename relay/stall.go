@@ -111,6 +111,9 @@ func (s *stalls) run(ctx context.Context) {
 	wg.Wait()
 }
 
+// hasMarker reports whether the session has a marker, which marks or deletes published rows for after_publish.
+func (s *stalls) hasMarker() bool { return s.snapshotWaitsForMarker != nil }
+
 // close frees the spool. The session's goroutines must have ended.
 func (s *stalls) close() {
 	if s.holdingSink != nil {

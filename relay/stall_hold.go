@@ -65,8 +65,13 @@ const (
 	releaseBatchSize = 64
 )
 
-// These select the queues of runReleaser or those of runEncoder.
-const releaserQueues, encoderQueues = false, true
+// queueSet selects the queues of runReleaser or those of runEncoder.
+type queueSet uint8
+
+const (
+	releaserQueues queueSet = iota // the queues in which no record waits to be encoded with its schema
+	encoderQueues                  // the other queues
+)
 
 // noPoison is the poison argument for a record that nothing has rejected.
 var noPoison *Poison
@@ -139,14 +144,17 @@ func validTopicOrEmpty(name string) string {
 // Publish implements Sink. If rec.Subject is still set, the value has not been encoded with its schema yet, and the
 // record is held until the schema is available.
 func (h *holdingSink) Publish(ctx context.Context, rec *router.Record, seq uint64) error {
-	return h.Refuse(ctx, rec, seq, noPoison)
+	return h.submit(ctx, rec, seq, noPoison)
 }
 
-// Refuse implements Sink. With a nil poison, it also implements Publish. It blocks until the record is in the spool or
-// in the real sink, or until ctx ends. A non-nil poison means that rec cannot be published. The record is queued
-// nevertheless, so that the poison policy applies to it after the earlier records of its key. If there are none, the
-// real sink returns poison as the error.
+// Refuse implements Sink. rec cannot be published, but is queued nevertheless, so that the poison policy applies to it
+// after the earlier records of its key. If there are none, the real sink returns poison as the error.
 func (h *holdingSink) Refuse(ctx context.Context, rec *router.Record, seq uint64, poison *Poison) error {
+	return h.submit(ctx, rec, seq, poison)
+}
+
+// submit blocks until rec is in the spool or in the real sink, or until ctx ends. poison is noPoison for a valid record.
+func (h *holdingSink) submit(ctx context.Context, rec *router.Record, seq uint64, poison *Poison) error {
 	// The first attempt does not block, and needs no timer.
 	err := h.holdOrEnqueue(h.canceledCtx, rec, seq, poison)
 	for errors.Is(err, errNoRoom) && ctx.Err() == nil {
@@ -243,7 +251,8 @@ func (h *holdingSink) runReleaser(ctx context.Context) {
 	defer tick.Stop()
 
 	unflushed := 0 // the number of records released since the last Flush
-	for idle := true; ctx.Err() == nil; {
+	idle := true
+	for ctx.Err() == nil {
 		// While nothing is stalled or held, sleep without the ticker.
 		if idle {
 			tick.Stop()
@@ -379,16 +388,15 @@ func (h *holdingSink) awaitsSchema(topic string) bool {
 }
 
 // nextToReleaseLocked returns a copy of a record that can be released, or nil. The record stays in its queue until
-// releaseLocked succeeds. The result is also nil while too many bytes of released records are unacknowledged. framing
-// is releaserQueues or encoderQueues.
-func (h *holdingSink) nextToReleaseLocked(framing bool) *hold.Next {
+// releaseLocked succeeds. The result is also nil while too many bytes of released records are unacknowledged.
+func (h *holdingSink) nextToReleaseLocked(queues queueSet) *hold.Next {
 	// Release nothing after a halt or a spool error has stopped the releases, or while the operator has paused the
 	// relay.
 	if h.releaseState.isStopped() || !h.stalls.pause.pausedSince().IsZero() {
 		return nil
 	}
 
-	next, err := h.holder.Next(framing, time.Now())
+	next, err := h.holder.Next(queues == encoderQueues, time.Now())
 	// The spool cannot be read. A new session reads the held rows from the source again.
 	if err != nil {
 		h.stalls.hooks.endSession(&restart{cause: err})
@@ -410,7 +418,8 @@ func (h *holdingSink) releaseLocked(next *hold.Next, poison *Poison) bool {
 		}
 
 		// The loop repeats if the policy replaces the record with a dead letter, which the sink may reject too.
-		for rec := r.Record; ; poison = nil {
+		rec := r.Record
+		for {
 			err := h.enqueueLocked(h.canceledCtx, rec, r.Seq, poison)
 			rejected, ok := errors.AsType[*Poison](err)
 			if !ok {
@@ -429,6 +438,7 @@ func (h *holdingSink) releaseLocked(next *hold.Next, poison *Poison) bool {
 				h.stalls.hooks.poisoned(rejected)
 				return errReleasedPoison
 			}
+			poison = noPoison // rec is the dead letter, which is published like a valid record
 		}
 	})
 	return err == nil
@@ -469,7 +479,8 @@ func (h *holdingSink) ackHeldRecords(seqs []uint64) []uint64 {
 // Unless waitForStalled is set, drain does not wait for a stall to end. During a stall it returns errOnlyStalled once
 // the other topics are done, or after Options.DrainTimeout.
 func (h *holdingSink) drain(ctx context.Context, waitForStalled bool) error {
-	for began := time.Now(); ctx.Err() == nil; {
+	began := time.Now()
+	for ctx.Err() == nil {
 		attempt, cancel := context.WithTimeout(ctx, stallCheckInterval)
 		// Drain is the real sink's method, and knows nothing of the spool. waiting is true if the attempt ran out of time.
 		err := h.Drain(attempt)
@@ -477,14 +488,14 @@ func (h *holdingSink) drain(ctx context.Context, waitForStalled bool) error {
 		cancel()
 
 		_, hasHeldRows := h.held.Oldest()
+		awaitsHeldRows := hasHeldRows && !h.releaseState.hasPoisonHalt()
+		mayLeaveStall := !waitForStalled && h.report.Load().Stalled()
 		switch {
 		case err != nil && !waiting:
 			return err
-		case err == nil && (!hasHeldRows || h.releaseState.hasPoisonHalt()):
-			// The real sink is empty, and either nothing is held or a halt at a poison row has ended the wait for held records.
+		case err == nil && !awaitsHeldRows:
 			return nil
-		case !waitForStalled && h.report.Load().Stalled() &&
-			(h.onlyStalledTopicsRemain() || time.Since(began) > h.stalls.opts.DrainTimeout):
+		case mayLeaveStall && (h.onlyStalledTopicsRemain() || time.Since(began) > h.stalls.opts.DrainTimeout):
 			return errOnlyStalled
 		case err == nil:
 			// The real sink is empty, but held records remain. Give the releases some time.

@@ -29,13 +29,16 @@ type spooledPoison struct {
 // that reaches the spool comes from a check that the sink applies to every topic. That result need not be stored,
 // because the sink repeats the check when it gets the record again.
 func marshalPoison(err error) []byte {
-	own, isOwn := errors.AsType[*Poison](err)
-	routed, ok := errors.AsType[*router.Poison](err)
-	if !isOwn || !ok {
+	poison, isPoison := errors.AsType[*Poison](err)
+	routed, hasRouterCause := errors.AsType[*router.Poison](err)
+	if !isPoison || !hasRouterCause {
 		return nil
 	}
 
-	r := spooledPoison{*routed, "", []byte(routed.ID), []byte(routed.Position), []byte(routed.Topic), own.Size}
+	r := spooledPoison{
+		Routed: *routed, Size: poison.Size,
+		ID: []byte(routed.ID), Position: []byte(routed.Position), Topic: []byte(routed.Topic),
+	}
 	r.Routed.Err = nil
 	if routed.Err != nil {
 		r.Cause = routed.Err.Error()

@@ -129,7 +129,8 @@ func (r *rereadFilter) beginTransaction(tx *binlog.Transaction) *rereadFilter {
 
 	// The filter finishes. unread has the transactions that the earlier session read and this session has not found. Their
 	// GTIDs may be used for other rows, so End removes them from Checkpoint.Stalled, and their failures are removed here.
-	if unread := r.replay.End(); r.failures != nil {
+	unread := r.replay.End()
+	if r.failures != nil {
 		for _, skip := range r.skips {
 			// Listed has the transactions in which a skip knows which single rows were no longer waiting. The next session may
 			// omit those rows without processing them. So keep the failures there, or a failed row would be marked as published.
@@ -155,7 +156,8 @@ func (r *rereadFilter) omitIfPublished(topic string, err error, publishedBeforeS
 	// Published is true if the earlier session published this transaction's rows for the topic. It covers only whole
 	// transactions and topics, while a skip also knows which single rows were no longer waiting. That knowledge is used
 	// only in the transactions that Checkpoint.Stalled covers (Seen), because the marker keeps no failures beyond those.
-	if r.replay.Published(r.currentGTID, topic) || publishedBeforeSkip && r.replay.Seen(r.currentGTID) {
+	publishedPerSkip := publishedBeforeSkip && r.replay.Seen(r.currentGTID)
+	if r.replay.Published(r.currentGTID, topic) || publishedPerSkip {
 		r.omittedRows++
 		return true
 	}

@@ -259,7 +259,8 @@ func (s *stalls) restartForTopicSkip(ctx context.Context, err error, unfinished 
 	// the skip recognizes a reused GTID.
 	_, read := s.tracker.Mark()
 	req.rows.Store(int64(rows))
-	req.Through, req.LatestMicros, req.Snapshot = read.Set, s.held.Latest(), s.progress.inSnapshot.Load()
+	req.Through, req.LatestMicros = read.Set, s.held.Latest()
+	req.Snapshot = s.progress.inSnapshot.Load()
 	// Parse fails if there is no unfinished transaction. Otherwise extendSkipToUnread adds that transaction's first unread
 	// row to First, for all partitions.
 	if id, err := gtid.Parse(unfinished.GTID); err == nil {

@@ -45,7 +45,9 @@ type topicSkips struct {
 //
 // If no skip covers the row, publishedBeforeSkip reports whether the row is in the transactions of a skip of its topic,
 // but was no longer waiting when the operator made that skip. The pump can then omit the row as already published.
-func (s *topicSkips) findAndCount(rec *router.Record, from *origin, n int) (_ *checkpoint.TopicSkip, publishedBeforeSkip bool) {
+func (s *topicSkips) findAndCount(
+	rec *router.Record, from *origin, n int,
+) (_ *checkpoint.TopicSkip, publishedBeforeSkip bool) {
 	// isPending is false for a nil request.
 	if r := s.pollRequest; r.isPending() && r.Topic == rec.Topic {
 		// In poll mode, the mark in the table is the only record of the skip. If it cannot be written, the skip ends.
@@ -94,8 +96,8 @@ func (s *topicSkips) remainingAfter(p checkpoint.Position) (out []checkpoint.Top
 		skip.Snapshot = skip.Snapshot && p.Snapshot.Reading()
 		// A skip is needed while its snapshot is being read, or while p does not contain all of its transactions. If the
 		// source has lost some of them, p never will, so the skip also ends once p's last commit is later than all of them.
-		coversLaterRows := skip.Snapshot || !p.Set.ContainsSet(skip.Through) && p.LastCommitMicros <= skip.LatestMicros
-		if coversLaterRows {
+		coversLaterTransactions := !p.Set.ContainsSet(skip.Through) && p.LastCommitMicros <= skip.LatestMicros
+		if skip.Snapshot || coversLaterTransactions {
 			out = append(out, skip)
 		}
 	}

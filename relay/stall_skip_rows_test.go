@@ -80,7 +80,8 @@ func TestASkipCoversOnlyTheRowsThatWereWaiting(t *testing.T) {
 				for row := range strings.FieldsSeq(rows) {
 					rec := record(row)
 					id, n, _ := parseRowPosition(string(rec.Headers[0].Value))
-					if found, spared := skips.findAndCount(rec, &origin{id: id}, n); (found != nil) != wantCovered || spared != wantSpared {
+					found, spared := skips.findAndCount(rec, &origin{id: id}, n)
+					if (found != nil) != wantCovered || spared != wantSpared {
 						t.Errorf("row %s: covered %t, spared %t", row, found != nil, spared)
 					}
 				}

@@ -234,7 +234,7 @@ func TestASpooledPoisonRowIsDiscardedOnlyByItsPolicy(t *testing.T) {
 		h := s.stalls.holdingSink
 		h.refreshStalls()
 
-		h.releaseLocked(h.nextToReleaseLocked(false), poisonHalt().Poison)
+		h.releaseLocked(h.nextToReleaseLocked(releaserQueues), poisonHalt().Poison)
 		waits, sent := s.stalls.held.Has("orders"), strings.Join(s.out.events, ", ")
 		if waits != want.waits || s.hasEnded() != want.halts || sent != want.sent {
 			t.Errorf("action %d: the row waits: %t, the relay halts: %t, and sent %q", action, waits, s.hasEnded(), sent)

@@ -138,8 +138,11 @@ func (s *stalls) addToStatus(st *Status, bufferIsFull bool, found *problemCollec
 
 	// purgedErr is set if MySQL has purged the binlog of waiting rows. The running session then has their only copy, and a
 	// restart of the session would lose them.
-	summary, kafkaIsUp, purgedErr := &StallStatus{}, false, found.purgedRowsErr
+	purgedErr := found.purgedRowsErr
 	found.waitingTopics = topics
+
+	summary := &StallStatus{}
+	kafkaIsUp := false
 	for name, t := range topics {
 		one := StalledTopic{Topic: name, Partitions: t.Partitions, Rows: t.Records, Recovered: !t.Stalled}
 		if !t.Oldest.IsZero() {
@@ -163,7 +166,8 @@ func (s *stalls) addToStatus(st *Status, bufferIsFull bool, found *problemCollec
 		return cmp.Or(topics[a.Topic].Oldest.Compare(topics[b.Topic].Oldest), cmp.Compare(a.Topic, b.Topic))
 	})
 
-	if h := s.holdingSink; h != nil && s.pendingRowCounts == nil {
+	h := s.holdingSink
+	if polling := s.pendingRowCounts != nil; h != nil && !polling {
 		summary.RoomBytes = new(h.report.Load().Room)
 	}
 	// The oldest binlog that the relay still needs is as old as its lag. The retention is 0 if it is unknown.
@@ -172,29 +176,33 @@ func (s *stalls) addToStatus(st *Status, bufferIsFull bool, found *problemCollec
 	}
 	// snapshotWaitsForMarker is set whenever the session has a marker. The marker reads only up to the stored checkpoint,
 	// which the stall keeps from advancing.
-	summary.MarkingWaits = s.snapshotWaitsForMarker != nil
+	summary.MarkingWaits = s.hasMarker()
 
 	// withoutUnsafeSteps removes the steps that would lose rows by a restart. Line is empty if nothing blocks the topics.
 	why := found.withoutUnsafeSteps(s.whyBlocked(st, kafkaIsUp, bufferIsFull))
 	summary.Blocked = why.Line()
 	if purgedErr != nil {
 		// The binlog of the waiting rows is already purged, so no time is left.
-		summary.HeadroomSeconds, st.PurgeNear = new(0.0), purgedErr.Error()
+		summary.HeadroomSeconds = new(0.0)
+		st.PurgeNear = purgedErr.Error()
 		found.add(problem.From(problem.OnlyCopy, purgedErr))
 	}
-	summary.OthersFlow, st.Stall = summary.Blocked == "", summary
+	summary.OthersFlow = summary.Blocked == ""
+	st.Stall = summary
 
 	// Set found.stallEffect, the phrase about the other topics. addStallWarning sets it too, and also adds a warning.
 	//  1. Reading has stopped, because the spool had no room for the pump's latest record, or for the binlog reader's next
 	//     transaction (budget.Refused).
 	//  2. The spool has failed to take a record (the report's Err), although the pump is not waiting yet.
 	//  3. The spool is no obstacle. There is then a phrase only if Kafka as a whole is not down.
-	if h := s.holdingSink; h != nil && (h.lastEnqueueIs(enqueueSpoolFull) || h.budget.Refused()) {
+	spoolStopsReading := h != nil && (h.lastEnqueueIs(enqueueSpoolFull) || h.budget.Refused())
+	switch {
+	case spoolStopsReading: // the spool had no room for the pump's latest record, or for the reader's next transaction
 		st.CaughtUp = false
 		found.addStallWarning(st, why.After("reading has stopped for all topics, because "))
-	} else if h != nil && h.report.Load().Err != nil {
+	case h != nil && h.report.Load().Err != nil: // the spool has failed, but the in-flight buffer still has room
 		found.addStallWarning(st, spoolProblem(h.report.Load().Err).After("all topics will soon wait, because "))
-	} else if kafkaIsUp {
+	case kafkaIsUp: // if all of Kafka is down, there are no other topics to speak of
 		found.stallEffect = describeOtherTopics(summary, time.UnixMicro(s.progress.lastAck.Load()))
 	}
 }
@@ -251,7 +259,7 @@ func (s *stalls) whyBlocked(st *Status, kafkaIsUp, bufferIsFull bool) problem.Pr
 		why.What = "the in-flight buffer is full"
 	case !st.Source.Connected:
 		why.What = "the source is not connected"
-	case st.Snapshot != nil && s.snapshotWaitsForMarker != nil && s.snapshotWaitsForMarker():
+	case st.Snapshot != nil && s.hasMarker() && s.snapshotWaitsForMarker():
 		why.What = "the snapshot is waiting for its rows to be marked, and marking is waiting for the stall to end"
 	case s.progress.quietFor() > max(stuckAfter, 3*s.opts.Heartbeat): // no progress, for a cause that is not listed above
 		why.What = "nothing is being published, although the relay has not read all rows yet"
@@ -305,7 +313,8 @@ func (c stallCollector) Collect(ch chan<- prometheus.Metric) {
 		ch <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, value, labels...)
 	}
 
-	summary, blocks := cmp.Or(c.status().Stall, &StallStatus{OthersFlow: true}), 1.0
+	summary := cmp.Or(c.status().Stall, &StallStatus{OthersFlow: true})
+	blocks := 1.0
 	if summary.OthersFlow {
 		blocks = 0
 	}

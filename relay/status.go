@@ -165,7 +165,7 @@ func (r *Relay) Status() Status {
 		found.addWithWarning(&st, r.standbyWarnings()...)
 		e := observations{probe: r.health.probeResult(), probeFailingSince: r.health.failureBegan(), store: storeErr}
 		found.setReadiness(&st, blockersWithoutSession(&st, lease, waiting != notWaiting, e))
-		if st.Halted == "" && (lease.Other || waiting != notWaiting) {
+		if standsBy := lease.Other || waiting != notWaiting; standsBy && st.Halted == "" {
 			r.describeStandby(&st, lease, found)
 		}
 	} else {
@@ -191,8 +191,9 @@ func (r *Relay) Status() Status {
 		st.Source.Mode, st.Source.ServerUUID = "poll", ""
 	}
 	r.describeLosses(&st, found)
-	st.Ready, st.Sink.Type = st.Reason == "", r.opts.SinkType
-	st.Tables, st.Sink.Brokers = slices.Clone(r.opts.Tables), slices.Clone(r.opts.Wiring.Brokers)
+	st.Ready = st.Reason == ""
+	st.Tables = slices.Clone(r.opts.Tables)
+	st.Sink.Type, st.Sink.Brokers = r.opts.SinkType, slices.Clone(r.opts.Wiring.Brokers)
 	if c := r.history.last.Load(); c != nil {
 		found.earlyDeletes = c.EarlyDeletes
 	}
@@ -252,7 +253,8 @@ func (s *session) describe(st *Status, src binlog.Status, sink SinkStats, found 
 		st.Sink.InFlightTransactions = p.InFlight + 1
 	}
 	if since := s.progress.tableWaitingSince.Load(); since > 0 {
-		lag, st.CaughtUp = max(lag, time.Since(time.UnixMicro(since))), false
+		lag = max(lag, time.Since(time.UnixMicro(since)))
+		st.CaughtUp = false
 	}
 	if s.progress.inSnapshot.Load() {
 		st.Snapshot = s.snapshot.describe(p.Snapshot)

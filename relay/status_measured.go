@@ -103,7 +103,9 @@ func (o *openCodes) update(st *Status, m measurements) (checking []problem.Code)
 	}
 
 	for code, state := range m {
-		if _, open := o.absentSince[code]; state == problem.Due || state == problem.Unmeasured && open {
+		_, open := o.absentSince[code]
+		mayPersist := open && state == problem.Unmeasured
+		if state == problem.Due || mayPersist {
 			checking = append(checking, code)
 		}
 	}

@@ -34,7 +34,8 @@ func TestWhichChecksOfASessionHaveNoResult(t *testing.T) {
 			func(_ *session, _ *Status, sink *SinkStats) { sink.OldestAge, sink.Stalled = time.Hour, []string{"a"} }, nil,
 		},
 		"a polled table is retried": {
-			func(s *session, _ *Status, _ *SinkStats) { s.progress.tableWaitingSince.Store(1) }, []problem.Code{problem.TableFailing},
+			func(s *session, _ *Status, _ *SinkStats) { s.progress.tableWaitingSince.Store(1) },
+			[]problem.Code{problem.TableFailing},
 		},
 		"the retention of the binlog is unknown": {
 			func(s *session, _ *Status, _ *SinkStats) { s.headroom.keptIsKnown = false }, []problem.Code{problem.PurgeNear},

@@ -130,13 +130,14 @@ func activeBlockers(o *Options, st *Status, e observations) (found []blocker) {
 		found = append(found, sourceBlockers(3*o.Heartbeat, e, leaseLost)...)
 	}
 	found = append(found, sinkBlockers(3*o.Heartbeat, st, e.sink)...)
+	blocked := slices.ContainsFunc(found, func(b blocker) bool { return !b.Latent })
 	switch {
 	case leaseLost: // a server that shuts down ends its binlog dumps last
 		found = append(found, blocking(CauseSource, problem.From(problem.MySQLUnavailable, e.lease).
 			Following([]problem.Code{problem.MySQLUnavailable}, "the checkpoint is not saved")))
 	case unsaved && (reading || e.store != nil):
 		found = append(found, blocking(CauseCheckpoint, unsavedProblem(e.store, e.src.Idle)))
-	case reading && st.LastAckedAt.IsZero() && !slices.ContainsFunc(found, func(b blocker) bool { return !b.Latent }):
+	case reading && st.LastAckedAt.IsZero() && !blocked:
 		found = append(found, probeBlockers(e.probe)...) // it has not published since it failed its probe as a standby
 	}
 	return found
@@ -222,8 +223,8 @@ func kafkaOutage(patience time.Duration, st *Status, sink SinkStats) (p problem.
 		return p
 	}
 	// No leader is connected for a missing topic either, but then the brokers still respond.
-	unconnected := sink.Connected != nil && len(sink.Connected) == 0 &&
-		(len(sink.Stalled) == 0 || time.Since(sink.LastAnswer) > patience)
+	explainedByStall := len(sink.Stalled) > 0 && time.Since(sink.LastAnswer) <= patience
+	unconnected := sink.Connected != nil && len(sink.Connected) == 0 && !explainedByStall
 	switch {
 	case unconnected && sink.Records > 0 && sink.OldestAge > patience:
 		return lastError("no broker is connected").After(kafkaHeading(sink.LastErr)), true
@@ -255,13 +256,13 @@ func kafkaHeading(err error) string {
 // So does a primary that has become read-only, which makes the source idle.
 func unsavedProblem(err error, sourceIdle bool) problem.Problem {
 	p := problemOrText(problem.CheckpointFailing, err, "the checkpoint has not been saved for three save intervals")
-	stored, isStores := errors.AsType[*checkpoint.Error](err)
+	stored, fromStore := errors.AsType[*checkpoint.Error](err)
 	switch {
 	case err == nil:
 		return p.Following(problem.Stops, "the checkpoint is not saved")
-	case isStores && stored.Passing && sourceIdle:
+	case fromStore && stored.Passing && sourceIdle:
 		return p.Following(append([]problem.Code{problem.SourceStale}, problem.Outages...), "the checkpoint is not saved")
-	case !isStores || stored.Passing:
+	case !fromStore || stored.Passing:
 		return p.Following(problem.Outages, "the checkpoint is not saved")
 	}
 	return p
@@ -286,7 +287,9 @@ const shortSnapshot = 5 * time.Second
 // ready when the binlog's columns are known. A longer snapshot makes it ready, and it stays so while they are looked
 // up.
 func (s *session) blockers(st *Status, in input, e observations) []blocker {
-	if s.snapshot != nil && in == s.input && s.snapshot.wasReady.Load() && e.src.Address == "" && e.src.LastError == nil {
+	followsLongSnapshot := s.snapshot != nil && in == s.input && s.snapshot.wasReady.Load()
+	stillConnecting := e.src.Address == "" && e.src.LastError == nil
+	if followsLongSnapshot && stillConnecting {
 		e.src.Connected, e.src.LookingUpColumns = true, false
 	}
 	found := activeBlockers(s.opts, st, e)
