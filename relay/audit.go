@@ -20,6 +20,11 @@ import (
 	"outbox-relay/internal/table/rulehistory"
 )
 
+// An acknowledgement does not prove that a row stays in Kafka, or that the relay has read every row. The audit
+// therefore verifies delivery in the background, by comparing rows with the records in Kafka. It is implemented in
+// internal/readback/audit. This file defines its status and connects it to a session. Above all, the audit must not
+// look for a row before the relay has finished with that row (doneWith).
+
 // AuditStatus says how far rows have been read back from Kafka.
 type AuditStatus struct {
 	Summary string `json:"summary"` // such as "verified through 10:42:07, 0 missing"
@@ -108,7 +113,7 @@ type Auditor interface {
 	Run(ctx context.Context)
 	// State returns the value of Checkpoint.Audit.
 	State() json.RawMessage
-	// Skipped reports a row that was left out on purpose, before a checkpoint can pass it.
+	// Skipped tells the audit of a row that was left out on purpose. Call it before a checkpoint can pass that row.
 	Skipped(position string)
 	Status() AuditStatus
 }
@@ -173,7 +178,8 @@ func (s *session) knownServers() (servers json.RawMessage) {
 	return servers
 }
 
-// doneWith implements AuditHooks.Done.
+// doneWith implements AuditHooks.Done. With GTIDs, only the stored checkpoint counts. If the tracker has passed the
+// transactions but that checkpoint has not, doneWith also asks for a save.
 func (s *session) doneWith(transactions *gtid.Set, at time.Time) bool {
 	p := s.tracker.Position()
 	if transactions == nil {
@@ -196,7 +202,7 @@ func (s *session) doneWith(transactions *gtid.Set, at time.Time) bool {
 	var stored bool
 	s.saved.withLock(func() { stored = s.saved.set.ContainsSet(transactions) })
 	if !stored {
-		s.progress.refreshDue.Store(true) // the relay's own transactions are not worth a save otherwise
+		s.progress.refreshDue.Store(true) // save even if only the relay's own transactions are missing
 		async.Notify(s.saver.requested)
 	}
 	return stored

@@ -9,6 +9,11 @@ import (
 	"outbox-relay/checkpoint"
 )
 
+// With exactly-once delivery, a consumer must never see a record whose row the relay would publish again after a crash.
+// So each Kafka transaction contains both its records and the checkpoint after them. To "cut" a Kafka transaction is to
+// add that checkpoint and close the transaction to further records. The pump then fills the next transaction while the
+// previous one commits.
+
 // committer commits the Kafka transactions of a Transactional sink, each with its checkpoint.
 //
 // When a transaction is cut, the tracker, the sink and the count of enqueued rows must agree. So the pump changes all
@@ -20,20 +25,21 @@ type committer struct {
 	progress *progress
 	points   Points
 
-	enqueueCtx context.Context
-	pumpEnded  <-chan struct{}
+	// session.run sets these two, for awaitOutcomesLocked.
+	enqueueCtx context.Context // ends when the pump must stop enqueuing, because the session is ending
+	pumpEnded  <-chan struct{} // closed once the pump has returned
 
 	// mu guards the next three fields.
 	mu       sync.Mutex
 	partial  checkpoint.Begun // the source transaction that is being enqueued; Rows is 0 if there is none
 	batch    RowBatch         // if not nil, partial.Rows counts the rows of this batch instead
-	rowCount uint64           // records so far
+	rowCount uint64           // rows that the pump has tried to send, even if they failed or were discarded
 
 	// commitSlot is a lock whose wait a context can end. It holds a token during a commit, and guards pending and
 	// rowCountAtCut.
 	commitSlot    chan struct{}
 	pending       *pendingCommit // cut but not committed
-	rowCountAtCut uint64         // the value of enqueued at the last cut
+	rowCountAtCut uint64         // the value of rowCount at the last cut
 	committed     atomic.Bool
 }
 
@@ -109,12 +115,12 @@ func (c *committer) cut(ctx context.Context) error {
 	allAcked := func(uint64) bool { return true }
 	next, err := c.saver.build(position, hasNewRows, allAcked)
 	switch {
-	case next == nil:
+	case next == nil: // an error, or nothing to store
 		return err
-	case c.partial.Rows == 0:
-	case c.batch == nil:
+	case c.partial.Rows == 0: // between two source transactions or batches
+	case c.batch == nil: // inside a source transaction
 		setPartialTransaction(next, c.partial)
-	default:
+	default: // inside a batch of a snapshot
 		if next.Snapshot, err = snapshotAfter(c.batch, c.partial.Rows); err != nil {
 			return err
 		}
@@ -129,8 +135,12 @@ func (c *committer) cut(ctx context.Context) error {
 	return nil
 }
 
-// awaitOutcomesLocked waits until no broker can reject a record of the open transaction, because the checkpoint must
-// list the failed rows for the marker.
+// awaitOutcomesLocked waits until no broker can reject a record of the open transaction. That is needed only with a
+// marker, which marks or deletes the rows before a stored checkpoint (after_publish). The checkpoint must list each
+// rejected row, or the marker would treat that row as published.
+//
+// If the session ends during the wait, awaitOutcomesLocked unlocks mu until the pump has returned. The caller must
+// therefore read the fields that mu guards only afterwards.
 func (c *committer) awaitOutcomesLocked(ctx context.Context) error {
 	pumping, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -139,7 +149,8 @@ func (c *committer) awaitOutcomesLocked(ctx context.Context) error {
 		return err
 	}
 
-	// The session is ending, and the pump may need mu before it can return.
+	// The session is ending. The pump may be waiting for mu, and the session cannot finish before the pump has
+	// returned. So let the pump return, and then also wait for any record that it has added.
 	c.mu.Unlock()
 	<-c.pumpEnded
 	c.mu.Lock()

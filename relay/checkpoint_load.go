@@ -22,6 +22,11 @@ import (
 	"outbox-relay/router"
 )
 
+// Starting from the wrong checkpoint loses rows. For example, if a lost checkpoint were mistaken for a first start, the
+// relay would apply source.start and could skip everything that was committed in between. And if two instances started
+// from one checkpoint, both would save. This file has the loader, which prevents both for each new session, and the
+// history that the loader needs for that.
+
 // history is what a process remembers across sessions and reloads. Above all, it tells a first start from a lost
 // checkpoint. Only a first start may apply source.start, which can skip rows.
 type history struct {
@@ -115,6 +120,7 @@ func (l *loader) nextSession(ctx context.Context) (*session, error) {
 			}
 			l.fencedTerm = term
 		case fromStore && storeErr.Passing, fromStore && storeErr.Denied && l.isEstablished():
+			// The error is transient, or the store denies access to a process whose setup has worked before.
 			if !logged {
 				r.log.Warn("cannot use the checkpoint store; retrying", "err", Sentence(err))
 				logged = true
@@ -167,7 +173,7 @@ func (l *loader) halt(ctx context.Context, h *HaltError, failures int) error {
 }
 
 // claim makes one attempt to load, adjust and save the checkpoint, and returns the session that continues from there.
-// Nothing is read before that save, so a skip or a first position is durable before it takes effect.
+// The session reads no rows before that save, so a skip or a first position is durable before it takes effect.
 func (l *loader) claim(ctx context.Context, term uint64) (*session, error) {
 	r := l.relay
 	skip := r.halts.pendingSkip()
@@ -219,7 +225,8 @@ func (l *loader) claim(ctx context.Context, term uint64) (*session, error) {
 	if err != nil {
 		return nil, err
 	}
-	for _, found := range c.Losses { // a skip, a purge or a command may have added it while no audit ran
+	// A skip, a purge or a command may have added a loss while no audit was running to extend it.
+	for _, found := range c.Losses {
 		if wider := s.extendToUnauditedRows(found); wider.From.Before(found.From) {
 			c.Losses = c.Losses.Add(wider, wider.To)
 		}
@@ -302,7 +309,8 @@ func (l *loader) load(ctx context.Context, skip *skipRequest) (*checkpoint.Check
 	case absent && last == nil:
 		return l.firstCheckpoint(ctx)
 	case absent && l.token > 0, confirmedByOperator:
-		// This instance has been the leader since it stored last, or the operator has confirmed the position.
+		// The copy in memory can replace the lost checkpoint. Either this instance has been the leader ever since it
+		// stored that copy, or the operator has confirmed the position by skipping the halt.
 		r.log.Warn(msgRestoring, "position", last.GTIDSet.String())
 		return editable(last), nil
 	}

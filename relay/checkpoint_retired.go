@@ -13,9 +13,13 @@ import (
 	"outbox-relay/router"
 )
 
+// A table is "retired" when its rule is removed from the configuration. If the application still writes to that table,
+// its rows would go unpublished without any error. This file watches for such rows, and records a possible loss. A
+// table that loses its rule through a RENAME TABLE is a stray instead; see renames.go.
+
 // retireTables handles the tables of c that have lost their rules. Such a table may still have unpublished rows, for
 // example behind a halt, or because a standby has taken over with outdated rules. The reader therefore keeps looking
-// for its INSERTs, and the first one becomes a possible loss. A drained table has none, and stays quiet.
+// for its INSERTs, and the first one becomes a possible loss. A table whose rows were all published causes no loss.
 func (l *loader) retireTables(ctx context.Context, c *checkpoint.Checkpoint) {
 	r := l.relay
 	c.Retired = r.opts.unwatched(c.Retired)
@@ -71,7 +75,7 @@ func unwatchedLoss(from time.Time, tables ...string) loss.Loss {
 // retiredTables keeps Checkpoint.Retired during a session: the tables that have lost their rules, and have had no
 // INSERT since.
 type retiredTables struct {
-	since      time.Time // the commit time of the session's start
+	since      time.Time // the commit time of the position at which the session began; zero if unknown
 	recordLoss func(loss.Loss)
 	tables     atomic.Pointer[[]string] // immutable
 }

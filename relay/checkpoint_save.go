@@ -20,6 +20,12 @@ import (
 	"outbox-relay/internal/table/rulehistory"
 )
 
+// A restart reads only what comes after the stored position, so that position must never be past a row that is still
+// waiting for Kafka. The tracker's position does not guarantee this, because the tracker advances past the held rows of
+// stalled topics. There are two safe sources of a position:
+//   - saver.save asks the hold.Ledger, which stays before the oldest held row.
+//   - With exactly-once delivery, nothing is held, and committer.cut stores the position together with the records.
+
 // saver builds a session's checkpoints and stores them. With exactly-once delivery, the committer usually stores them
 // instead, and calls only build and recordOutcome.
 type saver struct {
@@ -71,7 +77,7 @@ type markingState interface {
 	Changed() bool
 	// State returns the value for a checkpoint at position. acked is as in saver.build.
 	State(position *gtid.Set, acked func(seq uint64) bool) (json.RawMessage, error)
-	// Stored reports that the checkpoint of the last State is durable.
+	// Stored tells the marker that the checkpoint of the last State is durable.
 	Stored(position *gtid.Set)
 }
 
@@ -96,13 +102,16 @@ const (
 	msgRestoring = "the stored checkpoint has disappeared; restoring it from memory"
 )
 
-// save stores the tracker's position if anything has changed.
+// save stores a checkpoint at the position before the oldest row that Kafka has not acknowledged, if anything has
+// changed.
 func (s *saver) save(ctx context.Context) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	// With the store on the source, each save is a transaction that the saved set cannot contain. Saving again after
-	// a rotation moves that transaction into the newest binlog, which cannot be purged.
+	// With the store on the source, each save is a transaction that the saved position cannot contain, so a restart
+	// needs the binlog file of the last save. Such a transaction is normally not worth another save. A refresh saves
+	// nevertheless, after a rotation and once an hour, so that the last save is in the newest file, which MySQL does
+	// not purge.
 	refresh := s.progress.refreshDue.Swap(false) || time.Since(s.lastWrite) >= ownSaveInterval
 	server := ""
 	if s.source != nil {
@@ -165,11 +174,12 @@ func (s *saver) build(
 	losses, storedLosses := s.history.losses.openAndStored()
 	listed, problemsChanged := s.problems.NextCheckpoint(s.history.last.Load())
 
-	// If nothing has changed, the stored checkpoint counts as fresh without a write.
 	topicsChanged := topics.ids != s.history.storedTopicState().ids // offsets alone are not worth a save
 	same := bytes.Equal(columns, s.columns) && bytes.Equal(servers, s.servers) && paused.Equal(s.paused) &&
 		losses.Equal(storedLosses) && bytes.Equal(audit, s.audit)
 	mustSave := force || s.uncertain || clusterNeedsSave || problemsChanged || topicsChanged || s.rules.Changed()
+
+	// If nothing has changed, the stored checkpoint counts as fresh without a write.
 	if same && !mustSave && p.Generation == s.generation && !s.markingChanged() {
 		s.saved.withLock(func() { s.saved.at, s.saved.err = time.Now(), nil })
 		s.pause.setSaved(paused) // a resume may have undone a pause before its save
@@ -188,7 +198,7 @@ func (s *saver) build(
 	}
 	listed.Losses = losses
 	stored.CopyProblems(listed, c)
-	if p.Done {
+	if p.Done { // this session has finished a transaction, so p has newer coordinates than the stored ones
 		c.BinlogFile = p.BinlogFile
 		c.BinlogPosition = p.BinlogPosition
 		c.Last = nil
@@ -305,8 +315,9 @@ func savedByOther(c *checkpoint.Checkpoint, token uint64, instance string) bool 
 // nextToken returns the fencing token of a session that continues from c.
 func nextToken(c *checkpoint.Checkpoint) uint64 { return c.FencingToken + 1 }
 
-// saveBeforeStop prepares the store for the next start, after a clean stop with nothing in flight. It stores the
-// changes that were not worth a save of their own, and restores a checkpoint that was deleted while the relay was idle.
+// saveBeforeStop prepares the store for the next start, after a clean stop with an empty tracker. It stores the changes
+// that were not worth a save of their own, and restores a checkpoint that was deleted while the relay was idle. The
+// session's goroutines must have ended, because saveBeforeStop uses dirty without mu.
 func (s *saver) saveBeforeStop() {
 	ctx, cancel := context.WithTimeout(context.Background(), settleTimeout)
 	defer cancel()
@@ -352,6 +363,7 @@ func (s *saver) saveLosses() {
 	s.history.losses.setSaved(open)
 }
 
+// withLock calls f with mu held.
 func (s *savedState) withLock(f func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

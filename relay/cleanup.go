@@ -17,6 +17,11 @@ import (
 	"outbox-relay/internal/support/backoff"
 )
 
+// With after_publish, published rows are marked or deleted. A row must never be deleted before Kafka has it, so the
+// "marker" reads the binlog a second time, and handles only the rows before the stored checkpoint. The retention
+// deletes old rows later. Both are in package afterpublish. This file connects them to a session: it tells the marker
+// which rows have failed, and makes the pump wait while the marker is too far behind.
+
 const (
 	// markingPoll is how often a pump that waits for the marker checks again.
 	markingPoll = 10 * time.Millisecond
@@ -181,17 +186,19 @@ func (m *marking) beforeTransaction(ctx context.Context, from Source, tx *binlog
 	return m.await(ctx, m.HasFailureBacklog)
 }
 
-// beforeBatch waits for room in the marker. Rows that are left to the sweeper need only Kafka's acknowledgement for
-// that, which is cheaper than a checkpoint. Under exactly-once the two come together.
+// beforeBatch waits until the marker has room for more rows of the snapshot. The marker normally frees a row only after
+// a checkpoint. But it can forget a row that is left to the sweeper once Kafka has acknowledged that row, which is
+// cheaper, so that is tried first. With exactly-once delivery it would not help, because a commit is both at once.
 func (m *marking) beforeBatch(ctx context.Context) {
 	if s := m.session; s.committer == nil && m.SnapshotFull() {
-		_ = s.progress.waitRoom(ctx, 2, s.sink) // the last batch may stay in flight
+		_ = s.progress.waitRoom(ctx, 2, s.sink) // wait until at most the last batch is in flight
 		m.ForgetDelivered(s.saver.isAcked)
 	}
 	_ = m.await(ctx, m.SnapshotFull)
 }
 
-// await blocks while full returns true. It asks for checkpoints, since only stored rows are marked.
+// await blocks while full returns true. It asks for saves meanwhile, because the marker handles only the rows before
+// the stored checkpoint.
 func (m *marking) await(ctx context.Context, full func() bool) error {
 	for full() {
 		m.session.sink.Flush()

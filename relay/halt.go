@@ -20,7 +20,12 @@ import (
 	"outbox-relay/snapshot"
 )
 
-// HaltError is why a relay cannot continue without missing rows. Exactly one of Poison and Source is set.
+// When the relay cannot continue without leaving out a row, it "halts": it stops reading, and normally stays up so that
+// it can tell the operator what happened and how to continue. This file defines the cause of a halt (HaltError), the
+// messages and the status that are derived from it, and the relay's current halt (haltState). skip.go and halt_retry.go
+// end a halt.
+
+// HaltError is why a relay cannot continue without leaving out rows. Exactly one of Poison and Source is set.
 type HaltError struct {
 	Poison *Poison
 	Source error // a *binlog.SourceError, columns that do not fit the rules, or a lost checkpoint
@@ -115,7 +120,8 @@ func (h *HaltError) Reason() string {
 	return "columns"
 }
 
-// unread returns the rows that a skip may pass without naming them, or nil if the source has described none.
+// unread describes the rows that a skip would discard without reading them, or returns nil if the source has described
+// none.
 func (h *HaltError) unread() *loss.Loss {
 	if source, ok := errors.AsType[*binlog.SourceError](h.Source); ok {
 		return cmp.Or(h.extendedLoss, source.Unread)

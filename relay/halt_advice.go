@@ -14,6 +14,10 @@ import (
 	"outbox-relay/router"
 )
 
+// A skip ends a halt at a poison row, but loses the row. This file writes the advice that comes before the skip: the
+// change to a rule, a topic or a limit that lets the row be published. It also checks that a dead letter could be
+// written, before the operator asks for one.
+
 // topicTimeout limits each query about the dead-letter topic.
 const topicTimeout = 3 * time.Second
 

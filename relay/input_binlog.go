@@ -19,7 +19,9 @@ import (
 //	      pump.publishRow  routes the row, counts its record in the tracker, and passes the record to the sink
 //
 // The sink's acknowledgements arrive on other goroutines, in session.acked. The tracker advances past a transaction
-// once its entry is closed and all of its records are acknowledged, and session.keepSaving stores that position.
+// once its entry is closed and each of its records is either acknowledged or "held", that is, set aside in the spool
+// because its topic is stalled. The tracker can therefore be past rows that are not in Kafka, and its position is not
+// safe to store. saver.save takes the position from the hold.Ledger, which stays before the oldest held row.
 
 // binlogInput reads the transactions of a Source, and passes their rows to the pump.
 type binlogInput struct {
@@ -140,13 +142,16 @@ func (in *binlogInput) handleTransaction(read, enqueue context.Context, tx *binl
 		return nil
 	}
 
-	// After a rotation, the next save must refresh the position, which may depend on a file that can now be purged.
+	// If the checkpoint store is on the source, each save is itself a transaction, which the saved position cannot
+	// contain. A restart therefore needs the binlog file that has the last save. After a rotation, MySQL may purge that
+	// file, so the next save must store the position even if only the relay's own saves have moved it.
 	if tx.File != in.file {
 		p.progress.refreshDue.Store(in.file != "")
 		in.file = tx.File
 	}
 
-	// The end of a stale binlog is not the end of what was committed. A frozen primary can still be drained.
+	// A stale server receives no new transactions, as when its replication has stopped, so the end of its binlog is not
+	// the end of what was committed. The exception is a primary that was made read-only so that the relay can drain it.
 	source := in.Status()
 	drainsReadOnlyPrimary := source.Idle && p.opts.UntilCaughtUp
 	if source.Stale != "" && !drainsReadOnlyPrimary {
@@ -163,10 +168,15 @@ func (in *binlogInput) handleTransaction(read, enqueue context.Context, tx *binl
 	return nil
 }
 
-// delayUncertainty bounds the age of binlog.Status.ReplicaDelay, with its rounding.
+// delayUncertainty is how much the real delay of a replica may exceed binlog.Status.ReplicaDelay. The reader measures
+// the delay every 5 seconds at the slowest, and MySQL reports whole seconds. The rest is a margin.
 const delayUncertainty = 7 * time.Second
 
 // replicaLacksRows reports whether the server has yet to replicate what its source had committed when the input opened.
+// It logs the first such wait.
+//
+// For example, the input opened 20 s ago, and the delay is 15 s. With the uncertainty, the replica may have only what
+// was committed until 22 s ago, so it may be missing rows. With a delay of 10 s, it has them all.
 func (in *binlogInput) replicaLacksRows() bool {
 	delay := in.Status().ReplicaDelay
 	lacks := delay > 0 && delay+delayUncertainty > time.Since(in.opened)
@@ -184,6 +194,7 @@ func (in *binlogInput) publishRows(ctx context.Context, tx *binlog.Transaction) 
 	t := checkpoint.Transaction{
 		Ranges: tx.Ranges, CommitMicros: tx.CommitMicros, BinlogFile: tx.File, BinlogPosition: tx.Position, Last: tx.Last,
 	}
+	// The Ledger keeps the latest commit time, by which a restart during a stall recognizes a reused GTID.
 	p.held.Read(tx.CommitMicros)
 
 	if !tx.HasRows {
@@ -217,7 +228,7 @@ func (in *binlogInput) publishRows(ctx context.Context, tx *binlog.Transaction) 
 			break
 		}
 		p.from.rowsDone = p.row.Number
-		if p.row.Number < published {
+		if p.row.Number < published { // an earlier session has published this row
 			continue
 		}
 

@@ -105,7 +105,8 @@ func (in *pollInput) renumberHeld(from, to uint64) {
 // isPolled reports whether a position is that of a polled row.
 func isPolled(position string) bool { return strings.HasPrefix(position, pendingrows.PositionPrefix) }
 
-// forgetSkip removes the operator's skip of a row once the table records the failure.
+// forgetSkip removes the operator's skip of a row once the table records the failure. The skip's position ends in #0,
+// because a polled row is the only row of its origin.
 func (s *session) forgetSkip(position []byte) {
 	if s.poison.skips.remove(func(skip checkpoint.Skip) bool { return skip.Position == string(position)+"#0" }) {
 		s.saver.mu.Lock()

@@ -124,8 +124,10 @@ func (in *snapshotInput) awaitCommit(ctx context.Context) {
 	}
 }
 
-// addLossToDivergence makes the skip of a divergence record a possible loss. A snapshot compares only GTID sets, so it
-// cannot tell a failover from a reset, and the skip forgets the last transaction, which would show the reset.
+// addLossToDivergence changes an error which says that the server is missing transactions of the checkpoint, so that
+// skipping the halt records a possible loss. The cause may be a failover, or a reset of the binlog that has destroyed
+// unread rows. A snapshot compares only GTID sets, so it cannot tell which. The binlog reader cannot tell later either,
+// because the skip removes Checkpoint.Last, by which the reader would recognize a reset.
 func (in *snapshotInput) addLossToDivergence(err error) {
 	if e, ok := errors.AsType[*binlog.SourceError](err); ok && e.Lost != nil && e.Unread == nil {
 		e.Unread = &loss.Loss{

@@ -16,6 +16,10 @@ import (
 	"outbox-relay/router"
 )
 
+// Only the instance that holds the leader lease may publish. The lease itself is in internal/mysql/lease. This file has
+// what a standby does while it waits. A takeover would skip rows if the standby did not have the leader's checkpoint,
+// or had no rule for one of the leader's tables, so the standby watches for both and reports them in its status.
+
 // Lease says whether this instance may act for the relay's name.
 type Lease interface {
 	// Run keeps the lease, or keeps trying to get it, until ctx ends. It returns early only with a permanent error, and
@@ -70,6 +74,7 @@ func (r *Relay) awaitFirstSave(ctx context.Context, peek func(context.Context) e
 		case err == nil:
 			return true
 		case !errors.Is(err, checkpoint.ErrNotFound), !r.opts.Lease.State().Other:
+			// Only the time in which the store is known to be empty, while another instance leads, counts.
 			emptySince = time.Now()
 		case time.Since(emptySince) > firstSaveWait:
 			if !overdue.Swap(true) {

@@ -79,8 +79,8 @@ func (c *takeoverCheck) refresh(ctx context.Context) {
 // expire makes the next check due.
 func (c *takeoverCheck) expire() { c.due = time.Time{} }
 
-// resetAsLeader is called while this instance holds the lease. It forgets the result, except for a misconfiguration, which
-// may become a reason to yield.
+// resetAsLeader is called repeatedly while this instance holds the lease. It forgets the result, except for a
+// misconfiguration, which may become a reason to yield.
 func (c *takeoverCheck) resetAsLeader() {
 	c.expire()
 	if !c.obstacle().Misconfigured {

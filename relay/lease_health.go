@@ -139,8 +139,9 @@ func (m *healthMonitor) testAsStandby(ctx context.Context, offer *offering, wait
 	offer.set(ctx, wouldPublish && (sameFile || sameStore) && !r.opts.Lease.State().Held)
 }
 
-// isBlocked reports whether the active instance has stopped for a reason that the standby might not share. A paused
-// instance is never blocked.
+// isBlocked reports whether the active instance has stopped for a reason that the standby might not share. A halt
+// counts only if this instance's own setup is at fault, because a standby would halt at the same row or transaction. A
+// paused instance is never blocked.
 func (m *healthMonitor) isBlocked() bool {
 	switch m.relay.Status().Cause {
 	case CauseSource, CauseKafka, CauseTopic, CauseStuck, CauseCheckpoint:
@@ -156,7 +157,7 @@ func (m *healthMonitor) isOffered(ctx context.Context) bool {
 }
 
 // reasonToYield returns an error if this instance is the leader and cannot publish, while a standby offers to take
-// over.
+// over. It may run the probe and the check to find that out, and so blocks for the network.
 func (m *healthMonitor) reasonToYield(ctx context.Context, lease LeaseState) error {
 	if !lease.Held {
 		return nil

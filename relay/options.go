@@ -96,7 +96,7 @@ type Options struct {
 	// Previous is the relay that this one replaces in the same process, after its Run has returned. The new relay
 	// then knows that this is not a first start.
 	Previous *Relay
-	// Encoder frames the value of each routed record. It may be nil unless a rule has a subject.
+	// Encoder encodes the value of each routed record with its schema. It may be nil unless a rule has a subject.
 	Encoder Encoder
 	// Trace returns the router.Record.Trace of a routed row. micros is the row's commit time, or when it was selected.
 	// It runs on the goroutine that routes, and may be nil.
@@ -162,7 +162,7 @@ type Options struct {
 // DeadLetterBacklog knows the dead letters that are not yet redriven, repaired or given up. Its methods are safe for
 // concurrent use and do not block.
 type DeadLetterBacklog interface {
-	// Added reports that a dead letter is about to be published to a topic.
+	// Added tells the backlog that a dead letter is about to be published to a topic.
 	Added(topic string)
 	Problems() []problem.Problem
 }

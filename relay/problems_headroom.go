@@ -67,9 +67,9 @@ func (w *headroomWatch) isKnown() bool {
 	return w.keptIsKnown
 }
 
-// rememberServer returns the login and the UUID of the server that the binlog reader is connected to, or was connected to
-// last. src is the reader's current status, from which rememberServer updates what it remembers. The results are empty if
-// no call in this session has seen the reader connected.
+// rememberServer remembers the server in src, the binlog reader's current status, if the reader is connected. It
+// returns the login and the UUID of the server that was connected last. The results are empty if no call in this
+// session has seen the reader connected.
 func (w *headroomWatch) rememberServer(src binlog.Status) (login binlog.Login, uuid string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -61,8 +61,8 @@ func (r *Relay) describeStoredProblems(st *Status, found *problemCollector) {
 
 // hasStoredProblem reports whether id refers to a stored problem other than a possible loss.
 func (r *Relay) hasStoredProblem(id string) bool {
-	// straysWithRows has the outbox tables that were renamed to a name that no rule watches. The status lists them even before
-	// a checkpoint stores them.
+	// The status lists the strays, which are tables that a rename has left without a rule, even before a checkpoint
+	// stores them.
 	if s := r.currentSession(); s != nil && s.straysWithRows().HaveID(id) {
 		return true
 	}

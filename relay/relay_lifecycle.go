@@ -13,7 +13,8 @@ import (
 )
 
 // runLifecycle is the life of a relay: it alternates between standby and active until Run must return. DESIGN.md has
-// the diagram.
+// the diagram. One way out is not visible here: if the watchdog finds the relay frozen, supervise abandons this
+// goroutine, releases the lease and returns ErrFrozen.
 func (r *Relay) runLifecycle(ctx context.Context) error {
 	defer background(ctx, r.watchStatus)()
 	defer background(ctx, r.watchTables)()
@@ -27,8 +28,11 @@ func (r *Relay) runLifecycle(ctx context.Context) error {
 
 		// ACTIVE: claim the checkpoint and publish, in one session after another.
 		//
-		// HALTED: a halted relay keeps the lease, and waits inside nextSession (loader.halt) or runSession (session.halt).
-		// A skip or a retry ends the halted session with a restart.
+		// HALTED: a halted relay waits in one of three places:
+		//   - loader.halt, inside nextSession, if no session can start.
+		//   - session.halt, inside runSession, until a skip or a retry ends the session with a restart.
+		//   - sourceRetry.await, inside runSession, between attempts to read a source that may recover.
+		// It keeps the lease, unless it yields because its own setup is at fault; see healthMonitor.isBlocked.
 		for active {
 			var s *session
 			if s, err = c.loader.nextSession(c.ctx); err != nil {
@@ -207,7 +211,7 @@ type restart struct {
 	fenced    bool                // the next session must check whether another instance took over
 	poison    *knownPoison        // the next session must halt before this row
 	purged    *binlog.SourceError // the next session must begin with a snapshot
-	topicSkip *topicSkipRequest   // the next session must give up these rows
+	topicSkip *topicSkipRequest   // the next session must discard these rows
 }
 
 func (s *restart) Error() string { return s.cause.Error() }
@@ -263,7 +267,7 @@ type tenure struct {
 }
 
 // beginTenure returns the inherited tenure, or waits for the store and then starts the lease. The order matters: a
-// frozen relay loses the lease but keeps the file store, and could not continue if a standby held the lease while
+// suspended process loses the lease but keeps the file store, and could not continue if a standby held the lease while
 // waiting for that store.
 func (r *Relay) beginTenure(ctx context.Context) (*tenure, error) {
 	if t := r.inherited; t != nil {

@@ -10,6 +10,10 @@ import (
 	"time"
 )
 
+// A relay that has deadlocked would keep its lease forever, so no standby would take over. The watchdog detects such a
+// "frozen" relay, releases the lease and makes Run return. Waiting for a server is not a freeze, however long it takes.
+// So the pump, the acknowledgements and the saver each declare whether they are working or waiting (activity).
+
 // ErrFrozen is returned by Run when a part of the relay has stopped making progress although it is not waiting on a
 // server. The relay has given up the leader lease. Its goroutines may never end, so the process should exit.
 var ErrFrozen = errors.New("the relay is frozen")
@@ -61,8 +65,8 @@ type activities struct{ pump, acks, saver activity }
 // Relay.checkProgress resets the count while all parts make progress. A call of Status that hangs therefore counts too.
 type watchdog struct {
 	failedChecks        atomic.Int32           // seconds since progress was last seen
-	suspect             atomic.Pointer[string] // the part that had made no progress at the last finished Status call, or nil
-	unwatchedStatsCalls atomic.Int32           // calls to the Stats method of a sink that is not watched
+	suspect             atomic.Pointer[string] // the part that was stuck at the last finished Status call, or nil
+	unwatchedStatsCalls atomic.Int32           // running calls of Sink.Stats, counted unless Options.WatchSink is set
 	frozen              atomic.Pointer[Status] // replaces the status once the relay has given up
 	tenure              atomic.Pointer[tenure] // whose lease is to be given up
 	lastStates          [3]uint64              // of the three activities; used only by Relay.stuckPart
@@ -137,6 +141,7 @@ func (r *Relay) supervise(ctx context.Context) error {
 			return err
 		case <-tick.C:
 		}
+		// Status may be waiting in the Stats method of a caller's own sink, which may take any time.
 		if w.unwatchedStatsCalls.Load() > 0 {
 			w.failedChecks.Store(0)
 		} else if w.failedChecks.Add(1) > frozenAfter {
@@ -182,7 +187,7 @@ func runWithGrace(f func()) {
 	}
 }
 
-// watchInterval is how often watch reads the status.
+// watchInterval is how often watchStatus reads the status.
 const watchInterval = 500 * time.Millisecond
 
 // watchStatus checks the progress for the watchdog, and logs changes of readiness and of role, until ctx ends. A start

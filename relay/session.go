@@ -81,7 +81,8 @@ type session struct {
 	interrupted chan error // the first restart or takeover; it also ends a session that has already halted
 }
 
-// newSession prepares a session that continues from c under the given lease term. It does no I/O.
+// newSession prepares a session that continues from c under the given lease term. It does no I/O. The loader calls it,
+// and then claims the checkpoint with the session's first save.
 func newSession(r *Relay, store checkpoint.Store, c *checkpoint.Checkpoint, term uint64) (*session, error) {
 	partial, err := loadPartialTransactions(c, r.opts.Tables)
 	if err != nil {
@@ -189,6 +190,7 @@ func (s *session) open(reg prometheus.Registerer) (err error) {
 	}
 	if s.opts.Encoder != nil {
 		s.encoder = &retryingEncoder{encoder: s.opts.Encoder, flush: s.sink.Flush, log: s.log}
+		// The metric reads encoder.holding, which wrapSink sets below, so a scrape must not see the metric before that.
 		defer s.encoder.register(reg)
 	}
 
@@ -264,8 +266,9 @@ func (s *session) run(ctx context.Context) error {
 	err := s.pump.runInputs(read, enqueue, s.currentInput)
 	close(pumpEnded)
 
-	// The next session replaces purged binlogs with a snapshot, and could not read the records in flight again. If they
-	// cannot be published and saved now, that session finds a larger gap.
+	// MySQL has purged unread binlogs, and the next session will replace them with a snapshot (on_gap: snapshot). The
+	// older binlogs, from which the records in flight came, are gone too. So drain and save now, even if that means
+	// waiting for a stalled topic. If this fails, the next session finds a larger gap.
 	if again, ok := errors.AsType[*restart](err); ok && again.purged != nil {
 		const waitForStalled = true
 		s.drain(enqueue, waitForStalled)
@@ -304,7 +307,9 @@ func (s *session) awaitEnd(ctx, work context.Context) {
 	select {
 	case <-s.ended.Done():
 	case <-work.Done():
-	case <-s.halts.skipRequested(): // while the pump is retrying a halt
+	case <-s.halts.skipRequested():
+		// The input keeps retrying a failed read, and shows a halt meanwhile (sourceRetry.await). The operator has
+		// skipped that halt, so the session must end with it.
 		s.end(s.halts.pendingSkip().halt)
 	case <-ctx.Done():
 		select {
@@ -342,7 +347,8 @@ func (s *session) allowed() bool {
 	return l.Held && l.Term == s.confirmedTerm.Load()
 }
 
-// acked implements SinkHooks.Acked. It passes Kafka's acknowledgements to the tracker, whose position then advances.
+// acked implements SinkHooks.Acked. It passes Kafka's acknowledgements to the tracker, except those of records that
+// were held, which go to the hold.Ledger.
 func (s *session) acked(seqs []uint64) {
 	s.activities.acks.enter(phaseWorking)
 	defer s.activities.acks.enter(phaseWaiting)
@@ -360,7 +366,7 @@ func (s *session) poisoned(p *Poison) {
 	p.fillGTID()
 	s.stalls.notePoisonHalt(p)
 
-	if s.committer == nil || p.GTID == "" { // without a row, another session would get no further
+	if s.committer == nil || p.GTID == "" { // no GTID means no single row, so a restart would not help
 		s.rejected.CompareAndSwap(nil, p)
 		s.end(&HaltError{Poison: p})
 		return
@@ -372,8 +378,9 @@ func (s *session) poisoned(p *Poison) {
 	s.end(&restart{cause: p, poison: &knownPoison{p, row}, committed: s.committer.hasCommitted()})
 }
 
-// keepSaving stores the position at every interval, and commits whenever a Kafka transaction is due. A failed save
-// makes the relay not ready but does not stop publishing.
+// keepSaving saves the checkpoint at every interval, and commits whenever a Kafka transaction is due. Most failed saves
+// only make the relay not ready, and are retried while publishing continues. The session ends after a failed commit,
+// and after the errors that endsSession lists.
 func (s *session) keepSaving(ctx context.Context) {
 	t := time.NewTicker(s.opts.SaveInterval)
 	defer t.Stop()
@@ -410,11 +417,13 @@ func endsSession(storeErr error) bool {
 	return errors.Is(storeErr, errTakenOver) || errors.Is(storeErr, checkpoint.ErrLost)
 }
 
-// save stores the position. Kafka without transactions v2 also fences a producer whose transaction merely timed out,
-// so a fenced save is a takeover only if the stored token says so.
+// save stores the checkpoint. If the store reports that this instance is fenced, save checks the stored fencing token,
+// and tries once more unless another instance has taken over. The reason is the Kafka checkpoint store, which saves in
+// a Kafka transaction: brokers without transactions v2 also fence a producer whose transaction merely timed out.
 func (s *session) save(ctx context.Context) error {
 	err := s.saver.save(ctx)
-	if !errors.Is(err, checkpoint.ErrFenced) || !s.allowed() { // loading fences others, which needs the lease
+	// verifyToken loads the checkpoint. With the Kafka store, that fences other instances, so it needs the lease.
+	if !errors.Is(err, checkpoint.ErrFenced) || !s.allowed() {
 		return err
 	}
 	if err := s.saver.verifyToken(ctx); err != nil {

@@ -11,6 +11,10 @@ import (
 	"outbox-relay/router"
 )
 
+// The rules name columns, but a row has its values by position, and an ALTER TABLE can move or rename them at any point
+// in the binlog. So the pump "binds" each table definition to the rules before it routes the first row with that
+// definition. If the columns do not fit, the relay halts at that row.
+
 // boundTables caches the pump's bindings. A binding matches the columns of one table definition to the rules.
 type boundTables struct {
 	rules        *rulehistory.Recorder // knows the renamed columns; may be nil

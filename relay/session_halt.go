@@ -12,6 +12,10 @@ import (
 	"outbox-relay/internal/support/backoff"
 )
 
+// A halt must lose nothing that came before its cause, and the session may have the only copy of those records if MySQL
+// has since purged their binlog. So a halted session does not end at once. It closes its inputs, drains the sink, saves
+// the position, and only then waits for the operator.
+
 // halt is the halted state of a session. It publishes and saves everything before the cause of h, and then waits for a
 // skip, a stop or a takeover. If the relay exits at this halt, it returns h instead of waiting.
 func (s *session) halt(ctx, work context.Context, h *HaltError) error {
@@ -21,6 +25,8 @@ func (s *session) halt(ctx, work context.Context, h *HaltError) error {
 
 	if h.Poison != nil {
 		s.metrics.poison.WithLabelValues(h.Poison.Reason).Inc()
+		// A skip stores the commit time, to recognize a reused GTID. If Kafka has rejected the row, the halt comes from
+		// the sink, which does not know that time. With exactly-once delivery, a halt at a row comes from the pump.
 		if h.commitMicros == 0 && s.committer == nil {
 			h.commitMicros = s.pump.commitTimeOf(h.Poison.GTID)
 		}
@@ -55,8 +61,9 @@ func (s *session) halt(ctx, work context.Context, h *HaltError) error {
 	waitForStalled := ok && !slices.Contains(dmlReasons, source.Reason)
 	s.drain(ctx, waitForStalled)
 
-	// Kafka may have rejected an earlier row during the drain. The operator must resolve that row first, or its key
-	// would get out of order.
+	// The sink may have rejected another row during the drain. That row was enqueued before the halted row, so the halt
+	// moves there. Skipping the later row first could put their key out of order. The halt stays where it is if its
+	// cause is not a row, or if the operator has already skipped it. A rejection without a GTID concerns no single row.
 	p := s.rejected.Load()
 	earlierRowRejected := p != nil && p.GTID != "" && p != h.Poison
 	if earlierRowRejected && h.Poison != nil && s.halts.pendingSkip() == nil {
@@ -70,6 +77,7 @@ func (s *session) halt(ctx, work context.Context, h *HaltError) error {
 		if s.committer == nil && s.tracker.Position().Records == 0 && s.stalls.held.Passed(s.pump.from.seq) {
 			s.halts.pendingSkip().published = s.pump.unfinished
 		}
+		// The pump may have read far beyond a row that Kafka rejected. The next session must not count those rows twice.
 		if h.Poison != nil && s.committer == nil {
 			s.halts.pendingSkip().readBeforeHalt = s.readSoFar()
 		}
@@ -85,8 +93,9 @@ func (s *session) halt(ctx, work context.Context, h *HaltError) error {
 	return s.lastSave()
 }
 
-// commitBeforeKnownPoison commits the rows before a known poison row, and returns the restart if Kafka rejects one of
-// those too. It runs before the halt is shown, because the halt would then move to the earlier row and change its id.
+// commitBeforeKnownPoison commits the rows before a known poison row. If Kafka rejects one of those too, it returns the
+// restart that moves the halt to that earlier row. It runs before the halt is shown, so that the operator does not see
+// a problem whose id changes a moment later.
 func (s *session) commitBeforeKnownPoison(ctx context.Context, h *HaltError) (interruption error) {
 	if s.knownPoison == nil || h.Poison != s.knownPoison.poison {
 		return nil

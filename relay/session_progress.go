@@ -20,11 +20,11 @@ type progress struct {
 	enqueuing         atomic.Bool  // the pump is passing a transaction to the sink
 	unread            atomic.Bool  // a transaction has arrived since caughtUpAt, or may have been committed
 	lastAge           atomic.Int64 // age in µs of the transaction that was read at caughtUpAt; 0 for a heartbeat
-	tableWaitingSince atomic.Int64 // Unix µs since when rows may wait in a table that cannot be polled; 0 without one
+	tableWaitingSince atomic.Int64 // Unix µs since when a table cannot be polled; 0 if all can
 	caughtUpAt        atomic.Int64 // Unix µs when the source last had nothing more to send; 0 if never
 	polledAt          atomic.Int64 // Unix µs of the last poll; at first, when the session began
 	lastAck           atomic.Int64 // Unix µs of the last acknowledgement
-	refreshDue        atomic.Bool  // the next save must store even the relay's own transactions; see saver.save
+	refreshDue        atomic.Bool  // the next save must store even the relay's own transactions
 }
 
 func newProgress(tracker *checkpoint.Tracker) *progress {
@@ -59,7 +59,7 @@ func (p *progress) reachedEnd(tx *binlog.Transaction) {
 	p.unread.Store(false)
 }
 
-// atEnd reports whether the relay had read everything that the source has a moment ago. patience is the time within
+// atEnd reports whether, a moment ago, the relay had read everything that the source has. patience is the time within
 // which an idle source confirms that with a heartbeat.
 func (p *progress) atEnd(patience time.Duration) bool {
 	unread, quiet := p.unread.Load(), time.Since(time.UnixMicro(p.caughtUpAt.Load()))
@@ -79,12 +79,12 @@ func (p *progress) blocked(oldest time.Duration) bool {
 	return p.enqueuing.Load() && oldest > blockedAfter && time.Since(time.UnixMicro(p.lastAck.Load())) > blockedAfter
 }
 
-// quietFor returns for how long nothing was acknowledged, although the source may have more.
+// quietFor returns the time since the last sign of progress: an acknowledgement, a poll, or reaching the source's end.
 func (p *progress) quietFor() time.Duration {
 	return time.Since(time.UnixMicro(max(p.lastAck.Load(), p.caughtUpAt.Load(), p.polledAt.Load())))
 }
 
-// acked records acknowledgements.
+// acked passes acknowledgements to the tracker.
 func (p *progress) acked(seqs []uint64) {
 	p.lastAck.Store(time.Now().UnixMicro()) // first: the tracker's observer reads it
 	p.wakeIfAdvanced(p.tracker.Acked(seqs))

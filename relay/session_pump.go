@@ -23,7 +23,7 @@ import (
 // For each transaction or batch, the input:
 // 1. opens a tracker entry, and describes it in from;
 // 2. reads each row into row, and calls publishRow;
-// 3. calls closeOrigin, after which the tracker can advance past the entry.
+// 3. calls closeOrigin, after which the tracker can advance past the entry once its records are acknowledged or held.
 type pump struct {
 	currentRow
 
@@ -65,7 +65,7 @@ type origin struct {
 	readMicros   int64     // its commit time as read, which on some servers is not the original one
 	batch        RowBatch  // the snapshot's batch; nil for a transaction or a polled row
 	fromBinlog   bool      // it is a transaction, and not a batch or a polled row
-	countsAlone  bool      // the metric counts its rows as committed without a change of another table
+	countsAlone  bool      // its rows count in outbox_relay_committed_alone_rows_total
 	rowsDone     int       // number of rows before the current one
 	// onEnqueued, if not nil, is called when the sink has taken a row, before any checkpoint can pass that row.
 	onEnqueued func()
@@ -116,9 +116,10 @@ func (p *pump) runInputs(read, enqueue context.Context, current func() input) er
 // is the row's commit time, or the time at which the row was selected.
 //
 // enqueued reports whether the sink has taken a record, so that an acknowledgement will follow. If it is false without
-// an error, the row was ignored or skipped.
+// an error, the row needs no record: the rules ignore it, it is already published, or a skip, a permit or the poison
+// policy has discarded it.
 func (p *pump) publishRow(ctx context.Context, micros int64) (enqueued bool, _ error) {
-	p.activity.enter(phaseWorking)
+	p.activity.enter(phaseWorking) // tells the watchdog that the pump must make progress from here on
 	defer p.activity.enter(phaseWaiting)
 	if err := p.decider.haltIfKnownPoison(&p.currentRow); err != nil {
 		return false, err
@@ -201,12 +202,14 @@ func (p *pump) enqueue(ctx context.Context, rejected rejection) (enqueued bool, 
 // sendToSink passes the current record to the sink. If the record is rejected, it applies the poison policy, which may
 // replace the record with a dead letter.
 func (p *pump) sendToSink(ctx context.Context, rejected rejection) (enqueued bool, err error) {
-	// Count the record first, because its acknowledgement can arrive before Publish returns. This count is what keeps
-	// the checkpoint from advancing past an unacknowledged row.
+	// Count the record first, because its acknowledgement can arrive before Publish returns. This count keeps the
+	// tracker from advancing past the row. If the record is held for a stalled topic, the hold.Ledger takes the count
+	// over, and keeps the checkpoint before the row.
 	seq := p.from.seq
 	p.tracker.Published(seq, 1)
 
-	// The loop repeats with a dead letter, which the sink may reject too.
+	// A valid record that the sink accepts needs one round. The loop repeats only with a dead letter, which the sink
+	// may reject too.
 	rec := &p.rec
 	for {
 		switch {
@@ -304,7 +307,7 @@ func (p *pump) waitRoom(ctx context.Context) error {
 	return p.progress.waitRoom(ctx, p.opts.MaxInFlight, p.sink)
 }
 
-// commitTimeOf returns the original commit time of a transaction in flight, or 0.
+// commitTimeOf returns the original commit time of the transaction in flight whose GTID has the text name, or 0.
 func (p *pump) commitTimeOf(name string) int64 {
 	id, err := gtid.Parse(name)
 	if err != nil { // the row is from a snapshot or from polling
@@ -316,7 +319,9 @@ func (p *pump) commitTimeOf(name string) int64 {
 		if t.Last == id {
 			return t.CommitMicros
 		}
-		if !inFlight && seq < p.from.seq { // the newest may have been merged into the one before
+		// The search goes backwards, and entries leave the tracker oldest first, so a missing entry ends the search.
+		// The exception is the newest entry, which the tracker may have merged into the one before.
+		if !inFlight && seq < p.from.seq {
 			break
 		}
 	}

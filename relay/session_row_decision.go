@@ -120,10 +120,14 @@ func (r *rowDecider) haltIfKnownPoison(c *currentRow) error {
 //     letter, and its Topic is empty unless the topic is valid.
 //   - 0: routeErr is not about a poison row, and c.rec may still hold the previous row's record.
 func (r *rowDecider) decide(ctx context.Context, c *currentRow, outcome router.Outcome, routeErr error) rowDecision {
-	// Step 2. Look up the skip for step 3 first, because step 2 needs publishedBeforeSkip: the row's topic was skipped,
-	// but this row was no longer waiting by then. In poll mode, find also counts the row as skipped. omitIfPublished has
-	// side effects too: it counts an omitted row, or forgets the earlier failure of a row that is processed again.
+	// Every row passes here. Normally there is no skip and no rereadFilter, so steps 2 and 3 find nothing, and the row
+	// goes on to skipOrEncode.
+	//
+	// The skip belongs to step 3, but is looked up first, because step 2 needs publishedBeforeSkip: the row's topic was
+	// skipped, but this row was no longer waiting by then.
 	skip, publishedBeforeSkip := r.skips.findAndCount(&c.rec, &c.from, c.row.Number)
+
+	// Step 2.
 	rereads := r.rereadFilter != nil && outcome != 0 // an error other than a poison row must not be hidden
 	if rereads && r.rereadFilter.omitIfPublished(c.rec.Topic, routeErr, publishedBeforeSkip, c.from.name, c.row.Number) {
 		return rowDecision{action: actionOmit}

@@ -46,7 +46,7 @@ type schemaWait struct {
 	err   error
 }
 
-// awaitSchema adds a topic that waits for its schema.
+// awaitSchema adds a stall for a topic that waits for its schema. It does not wait itself.
 func (s *SinkStats) awaitSchema(topic string, since time.Time, err error) {
 	p := problem.From(problem.TopicStalled, err).
 		After(fmt.Sprintf("stalled since %s: topic %s is waiting for its schema: ", formatUTC(since), topic))
@@ -63,7 +63,7 @@ func (e *retryingEncoder) waiting() *schemaWait {
 	return e.wait.Load()
 }
 
-// register adds the metric. e must not change afterwards.
+// register adds the metric. A scrape reads e.holding without a lock, so that field must already be set.
 func (e *retryingEncoder) register(reg prometheus.Registerer) {
 	reg.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "outbox_relay_schema_registry_stalled", Help: "1 while publishing waits for a schema from the registry.",

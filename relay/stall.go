@@ -18,7 +18,7 @@ import (
 // would fill the in-flight buffer of the sink (the Kafka publisher), and the pump would then stop for all topics. To
 // prevent that, the relay "isolates" the topic: a holdingSink in front of the real sink moves the topic's records to
 // the spool, and "releases" them to the real sink when the stall ends. The checkpoint stays before the oldest held row,
-// so a crash loses nothing.
+// so a crash loses nothing as long as MySQL keeps that row's binlog.
 //
 // This file defines stalls, through which the session uses all of this. The other stall*.go files have the details.
 
@@ -141,7 +141,6 @@ func (s *stalls) recordHeld(from, to uint64) {
 	if s.onRecordHeld != nil {
 		s.onRecordHeld(from, to)
 	}
-	// advanced wakes the pump if the acknowledgement has made room in the tracker.
 	s.progress.wakeIfAdvanced(s.tracker.Acked([]uint64{from}))
 }
 

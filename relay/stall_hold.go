@@ -153,9 +153,10 @@ func (h *holdingSink) Refuse(ctx context.Context, rec *router.Record, seq uint64
 	return h.submit(ctx, rec, seq, poison)
 }
 
-// submit blocks until rec is in the spool or in the real sink, or until ctx ends. poison is noPoison for a valid record.
+// submit blocks until rec is in the spool or in the real sink, or until ctx ends. poison is noPoison for a valid
+// record.
 func (h *holdingSink) submit(ctx context.Context, rec *router.Record, seq uint64, poison *Poison) error {
-	// The first attempt does not block, and needs no timer.
+	// Nearly every record is accepted by this first attempt, which does not block and so needs no timer.
 	err := h.holdOrEnqueue(h.canceledCtx, rec, seq, poison)
 	for errors.Is(err, errNoRoom) && ctx.Err() == nil {
 		// The sink may be full of records whose topic has just stalled. runReleaser needs mu to move those records to the
@@ -210,7 +211,7 @@ func (h *holdingSink) holdLocked(rec *router.Record, seq uint64, poison *Poison)
 	}
 
 	h.setLastEnqueue(resultAccepted)
-	// The sink wakes runReleaser when a topic stalls. A record that has yet to be encoded with its schema (Unframed) never
+	// The sink wakes runReleaser when a topic stalls. But a record that has yet to be encoded with its schema never
 	// reached the sink, so runReleaser must be woken here.
 	if r.Unframed() {
 		async.Notify(h.wakeReleaser)

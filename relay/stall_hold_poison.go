@@ -25,9 +25,12 @@ type spooledPoison struct {
 	Size int64 // Poison.Size
 }
 
-// marshalPoison encodes a *Poison for the spool. It returns nil if no router.Poison caused err. The only other poison
-// that reaches the spool comes from a check that the sink applies to every topic. That result need not be stored,
-// because the sink repeats the check when it gets the record again.
+// marshalPoison returns the spool's form of the *Poison in err. It takes an error because the hold.Holder also calls
+// it, for the poison records that it takes back from the sink.
+//
+// If no router.Poison caused the Poison, the result is nil, and the record is spooled as if it were valid. That is
+// safe: such a Poison comes from a check that the sink applies to every topic, so the sink rejects the record again
+// when the record is released.
 func marshalPoison(err error) []byte {
 	poison, isPoison := errors.AsType[*Poison](err)
 	routed, hasRouterCause := errors.AsType[*router.Poison](err)

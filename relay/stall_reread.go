@@ -145,9 +145,12 @@ func (r *rereadFilter) beginTransaction(tx *binlog.Transaction) *rereadFilter {
 	return nil
 }
 
-// omitIfPublished reports whether a row of the current transaction must be omitted. topic and err are the results of
-// routing the row. publishedBeforeSkip is true if the operator skipped the row's topic, but this row was no longer
-// waiting by then. name is the text of the transaction's GTID, and row is the row's number in the transaction.
+// omitIfPublished reports whether a row of the current transaction must be omitted. It counts an omitted row, and
+// removes the earlier failure of a row that will be processed again.
+//
+// topic and err are the results of routing the row. publishedBeforeSkip is true if the operator skipped the row's
+// topic, but this row was no longer waiting by then. name is the text of the transaction's GTID, and row is the row's
+// number in the transaction.
 func (r *rereadFilter) omitIfPublished(topic string, err error, publishedBeforeSkip bool, name []byte, row int) bool {
 	if poison, ok := errors.AsType[*router.Poison](err); ok {
 		topic = validTopicOrEmpty(poison.Topic) // during the stall, the row's dead letter was counted under this topic

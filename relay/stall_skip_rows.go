@@ -39,9 +39,9 @@ type topicSkips struct {
 	checkCanMarkFailed func() error           // returns an error if the current polled row cannot be marked as failed
 }
 
-// findAndCount returns the skip that covers the record rec, or nil. The record's row has the number n in the transaction or
-// batch from. In poll mode, findAndCount also counts the row as skipped or ends the request, so it must be called only once for
-// each row.
+// findAndCount returns the skip that covers the record rec, or nil. The record's row has the number n in the
+// transaction or batch from. In poll mode, it also counts the row as skipped or ends the request, so it must be called
+// only once for each row.
 //
 // If no skip covers the row, publishedBeforeSkip reports whether the row is in the transactions of a skip of its topic,
 // but was no longer waiting when the operator made that skip. The pump can then omit the row as already published.
@@ -164,8 +164,8 @@ func extendSkipToRecord(skip *checkpoint.TopicSkip, sink stall.Sink, rec *router
 // extendSkipToDuplicates makes a skip cover all rows of its topic that a session starting from c would publish again.
 //
 // The session reads the transactions after c.GTIDSet again. The skip does not cover a row in them that Kafka already
-// has, and findAndCount reports publishedBeforeSkip for that row. What the pump does then depends on c.Stalled.Through, the
-// transactions whose rows are published apart from those of the stalled topics:
+// has, and findAndCount reports publishedBeforeSkip for that row. What the pump does then depends on
+// c.Stalled.Through, the transactions whose rows are published apart from those of the stalled topics:
 //   - Within those transactions, the pump omits the row.
 //   - Beyond them, the marker remembers no failed rows, so the pump does not omit the row. The row would be sent to the
 //     stalled topic again, and would wait there.

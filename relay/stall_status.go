@@ -65,7 +65,8 @@ func (s *stalls) waitingTopics() map[string]hold.TopicReport {
 	}
 
 	// If the pump itself waits for a schema, all topics stop. Its record is in neither the spool nor the sink, so the
-	// record is added here. The topic is reported as Rejected and Denied, so that the operator can skip it.
+	// record is added here. Rejected means that no record of the topic gets through, and Denied that the topic itself
+	// is the cause, and not a broker. With both set, the status offers to skip the topic.
 	if w := s.encoder.waiting(); w != nil {
 		t := topics[w.topic]
 		t.Topic = stall.Topic{
@@ -153,12 +154,12 @@ func (s *stalls) addToStatus(st *Status, bufferIsFull bool, found *problemCollec
 		if t.Denied && s.checkSkippable(t) == nil && purgedErr == nil {
 			one.SkipCommand = s.opts.withFlags("outbox-relay skip --topic " + quote.Shell(name))
 		}
-		if t.Accepted {
+		if t.Accepted { // Kafka has acknowledged records of this topic before
 			found.previouslyWrittenTopics = append(found.previouslyWrittenTopics, name)
 		}
 		summary.Topics = append(summary.Topics, one)
-		// kafkaIsUp is set if any topic's wait has another explanation than an outage of all of Kafka: a broker has
-		// responded, the topic waits for its schema, or the topic has recovered.
+		// All of Kafka may be down, unless some topic's wait has another explanation: a broker has responded since the
+		// stall began (which the sink calls Isolated), the topic waits for its schema, or the topic has recovered.
 		kafkaIsUp = kafkaIsUp || t.Isolated || t.SchemaErr != nil || !t.Stalled
 	}
 
@@ -174,8 +175,7 @@ func (s *stalls) addToStatus(st *Status, bufferIsFull bool, found *problemCollec
 	if retention := s.binlogRetention.retention(); retention > 0 {
 		summary.HeadroomSeconds = new(max(retention.Seconds()-st.LagSeconds, 0))
 	}
-	// snapshotWaitsForMarker is set whenever the session has a marker. The marker reads only up to the stored checkpoint,
-	// which the stall keeps from advancing.
+	// The marker reads only up to the stored checkpoint, which the stall keeps from advancing.
 	summary.MarkingWaits = s.hasMarker()
 
 	// withoutUnsafeSteps removes the steps that would lose rows by a restart. Line is empty if nothing blocks the topics.
@@ -190,11 +190,7 @@ func (s *stalls) addToStatus(st *Status, bufferIsFull bool, found *problemCollec
 	summary.OthersFlow = summary.Blocked == ""
 	st.Stall = summary
 
-	// Set found.stallEffect, the phrase about the other topics. addStallWarning sets it too, and also adds a warning.
-	//  1. Reading has stopped, because the spool had no room for the pump's latest record, or for the binlog reader's next
-	//     transaction (budget.Refused).
-	//  2. The spool has failed to take a record (the report's Err), although the pump is not waiting yet.
-	//  3. The spool is no obstacle. There is then a phrase only if Kafka as a whole is not down.
+	// Say how the stall affects the other topics. addStallWarning sets found.stallEffect too, and also adds a warning.
 	spoolStopsReading := h != nil && (h.lastEnqueueIs(enqueueSpoolFull) || h.budget.Refused())
 	switch {
 	case spoolStopsReading: // the spool had no room for the pump's latest record, or for the reader's next transaction

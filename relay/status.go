@@ -238,6 +238,7 @@ func (s *session) describe(st *Status, src binlog.Status, sink SinkStats, found 
 		Connected: sink.Connected, Stalled: sink.Stalled, LastError: sink.LastError,
 	}
 
+	// following means that the relay receives new transactions as they are committed.
 	following := src.Connected && src.Stale == "" && st.Halt == nil
 	st.CaughtUp = following && caughtUp && src.ReplicaDelay <= 3*s.opts.Heartbeat
 	blocked := following && !caughtUp && s.stalls.bufferFull(sink.OldestAge)

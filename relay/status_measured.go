@@ -78,7 +78,8 @@ func (o *openCodes) list() []problem.Code {
 	return slices.Sorted(maps.Keys(o.absentSince))
 }
 
-// update takes a status with its list of problems, and returns the value of Status.Checking.
+// update takes a status with its list of problems. It remembers the listed codes, forgets those that have been measured
+// and absent for forgetAfter, and returns the value of Status.Checking.
 func (o *openCodes) update(st *Status, m measurements) (checking []problem.Code) {
 	var listed []problem.Code
 	for code := range m {

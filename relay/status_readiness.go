@@ -13,6 +13,10 @@ import (
 	"outbox-relay/internal/support/quote"
 )
 
+// /readyz decides whether a rollout proceeds, so a relay must not look ready while it cannot publish, and must not flap
+// during a brief outage. This file derives the reasons why an instance is not ready (blockers) from the state of its
+// components. Most outages are tolerated for three heartbeats, which the functions here call their patience.
+
 // Cause classifies why a relay is not ready.
 type Cause string
 
@@ -71,7 +75,8 @@ func firstReason(o *Options, st *Status, blockers []blocker) (Cause, string) {
 	return "", ""
 }
 
-// blockersWithoutSession returns why an instance without a session is not ready. A standby that could take over is ready.
+// blockersWithoutSession returns why an instance without a session is not ready. A standby that could take over is
+// ready.
 func blockersWithoutSession(st *Status, lease LeaseState, waiting bool, e observations) []blocker {
 	// An instance that has yielded needs a second to see who holds the lease. Its problem has not ended meanwhile.
 	requestingAgain := !lease.Held && lease.Err == nil && e.probe != nil && !errors.Is(e.probe, errNotProbed)
@@ -283,9 +288,9 @@ const shortSnapshot = 5 * time.Second
 // blockers is like activeBlockers, but also covers the start of a session. in is the current input, and e.src its
 // status.
 //
-// A snapshot and the binlog after it should make the relay ready only once. After a short snapshot, the relay becomes
-// ready when the binlog's columns are known. A longer snapshot makes it ready, and it stays so while they are looked
-// up.
+// The relay must not turn ready during a snapshot, and then not ready again while the binlog reader connects and looks
+// up the columns. So a short snapshot counts as a part of the start. A longer snapshot makes the relay ready, which
+// blockers remembers in wasReady, and the reader then counts as connected until its first attempt has ended.
 func (s *session) blockers(st *Status, in input, e observations) []blocker {
 	followsLongSnapshot := s.snapshot != nil && in == s.input && s.snapshot.wasReady.Load()
 	stillConnecting := e.src.Address == "" && e.src.LastError == nil
