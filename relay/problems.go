@@ -118,7 +118,8 @@ func (c *problemCollector) finish(st *Status) {
 
 	// Check this before reading the dead letters' problems. If the count finished between the two calls, the opposite
 	// order would present an incomplete list as complete. A standby never lists dead letters.
-	if backlog := c.opts.Wiring.DeadLetters; backlog != nil && (st.Role == RoleActive || st.Cause == CauseStarting) {
+	activeOrStarting := st.Role == RoleActive || st.Cause == CauseStarting
+	if backlog := c.opts.Wiring.DeadLetters; backlog != nil && activeOrStarting {
 		c.measurements.note(backlog.Measurement(), problem.DeadLetters)
 	}
 	if c.opts.DeadLetters != nil && st.Role == RoleActive {

@@ -124,7 +124,8 @@ func isAtOrAfterAny(positions []string, id gtid.GTID, n int) bool {
 	return slices.ContainsFunc(positions, func(position string) bool {
 		first, row, _ := parseRowPosition(position)
 		sameSequence := first.UUID == id.UUID && first.Tag == id.Tag
-		return sameSequence && first.Number <= id.Number && (first != id || row <= n)
+		earlierRowOfFirst := first == id && n < row
+		return sameSequence && first.Number <= id.Number && !earlierRowOfFirst
 	})
 }
 
