@@ -114,7 +114,7 @@ func (s *idleSession) send(commitMicros int64) uint64 {
 	seq := s.tracker.Begin(checkpoint.Transaction{Ranges: committedAt(11, 0).Ranges, CommitMicros: commitMicros})
 	s.tracker.Published(seq, 1)
 	s.tracker.Close(seq)
-	s.stalls.held.Read(commitMicros)
+	s.stalls.held.NoteCommitTime(commitMicros)
 	s.pump.from.seq = seq
 	return seq
 }

@@ -195,7 +195,7 @@ func (in *binlogInput) publishRows(ctx context.Context, tx *binlog.Transaction) 
 		Ranges: tx.Ranges, CommitMicros: tx.CommitMicros, BinlogFile: tx.File, BinlogPosition: tx.Position, Last: tx.Last,
 	}
 	// The Ledger keeps the latest commit time, by which a restart during a stall recognizes a reused GTID.
-	p.held.Read(tx.CommitMicros)
+	p.held.NoteCommitTime(tx.CommitMicros)
 
 	if !tx.HasRows {
 		if tx.Own { // the relay's own save must not cause another save

@@ -105,7 +105,7 @@ func (in *snapshotInput) nextBatch(read, enqueue context.Context) error {
 	}
 
 	// That was the last batch, so hand over to the binlog input.
-	p.held.SnapshotEnds(p.from.seq)
+	p.held.SetSnapshotEnd(p.from.seq)
 	in.awaitCommit(read)
 	p.log.Info("snapshot ends; reading the binlog from where the snapshot started",
 		"rows", end.Rows(), "tables", len(end.Done), "took", time.Since(end.Started).Round(time.Second))

@@ -233,10 +233,10 @@ func (r *rowDecider) applyPermit(ctx context.Context, c *currentRow, cause error
 	}
 
 	// After a crash during a stall, step 2 would look at the INSERT's topic, and could omit the row although its corrected
-	// record was still waiting for another topic. Rerouted prevents that: until the checkpoint has advanced past this
+	// record was still waiting for another topic. NoteRerouted prevents that: until the checkpoint has advanced past this
 	// transaction, a restart omits no rows.
 	if rec.Topic != validTopicOrEmpty(poison.Topic) {
-		r.held.Rerouted(c.from.id)
+		r.held.NoteRerouted(c.from.id)
 	}
 	c.rec.Release()
 	c.rec = *rec

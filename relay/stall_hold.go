@@ -515,5 +515,5 @@ func (h *holdingSink) onlyStalledTopicsRemain() bool {
 	}
 	// The tracker counts the unacknowledged records that were never held. Released is the size of the records that have
 	// left the spool, and are neither acknowledged nor stalled again.
-	return h.stalls.tracker.Position().Records == 0 && h.held.Released() == 0
+	return h.stalls.tracker.Position().Records == 0 && h.held.ReleasedBytes() == 0
 }

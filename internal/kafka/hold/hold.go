@@ -355,7 +355,7 @@ type Next struct {
 // If framing is set, Next looks only at the queues that have unframed records, and otherwise only at the other queues.
 // A slow Schema Registry then does not delay the queues that do not need it.
 func (h *Holder) Next(framing bool, now time.Time) (*Next, error) {
-	if len(h.ready) == 0 || h.opts.Ledger.Released() >= h.opts.Window {
+	if len(h.ready) == 0 || h.opts.Ledger.ReleasedBytes() >= h.opts.Window {
 		return nil, nil
 	}
 

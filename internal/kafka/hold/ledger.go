@@ -80,11 +80,11 @@ type Ledger struct {
 	weight     int64             // the total weight of the released records
 	changes    uint64            // counts the changes that are worth a save although the tracker has not moved
 
-	snapshotEnd uint64 // see SnapshotEnds; 0 before that call
+	snapshotEnd uint64 // see SetSnapshotEnd; 0 before that call
 
 	loaded   *checkpoint.Stalled // from the loaded checkpoint, until the position has passed it; immutable
 	diverged bool                // the source has lost transactions that may be in a resume point or in flight
-	rerouted *gtid.GTID          // the last transaction given to Rerouted, until the position has passed it
+	rerouted *gtid.GTID          // the last transaction given to NoteRerouted, until the position has passed it
 }
 
 type ledgerTopic struct {
@@ -97,15 +97,15 @@ type ledgerTopic struct {
 func NewLedger(tracker *checkpoint.Tracker, rules string, loaded *checkpoint.Stalled) *Ledger {
 	l := &Ledger{tracker: tracker, rules: rules, indexes: map[string]uint16{}, loaded: loaded}
 	if loaded != nil {
-		l.Read(loaded.LatestMicros)
+		l.NoteCommitTime(loaded.LatestMicros)
 	}
 	return l
 }
 
-// Read tells the Ledger the commit time of a transaction that the caller has read, for Latest. Call it before the
-// tracker has the transaction, and from only one goroutine. The times need not be in order, as on a replica of several
-// sources.
-func (l *Ledger) Read(commitMicros int64) {
+// NoteCommitTime tells the Ledger the commit time of a transaction that the caller has read, for Latest. Call it before
+// the tracker has the transaction, and from only one goroutine. The times need not be in order, as on a replica of
+// several sources.
+func (l *Ledger) NoteCommitTime(commitMicros int64) {
 	if commitMicros > l.latest.Load() {
 		l.latest.Store(commitMicros)
 	}
@@ -224,9 +224,9 @@ func (l *Ledger) setReleasedSize(seq uint64, size int) uint64 {
 	return ID(seq) | weight<<weightShift
 }
 
-// Released returns the approximate size in bytes of the released records that Kafka has yet to acknowledge. Records
-// that have stalled again do not count.
-func (l *Ledger) Released() int64 {
+// ReleasedBytes returns the approximate size in bytes of the released records that Kafka has yet to acknowledge.
+// Records that have stalled again do not count.
+func (l *Ledger) ReleasedBytes() int64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.weight * weightUnit
@@ -303,19 +303,19 @@ func (l *Ledger) Forget(lost *gtid.Set) {
 	}
 }
 
-// Rerouted tells the Ledger that a record of transaction id goes to a different topic than the row's INSERT would, as a
-// corrected row can. Call it before that record is enqueued. A Replay knows only the INSERT's topic, so it could treat
-// the row as published while the record was still held for the other topic. Checkpoints therefore have no Stalled until
-// their position has passed the transaction.
-func (l *Ledger) Rerouted(id gtid.GTID) {
+// NoteRerouted tells the Ledger that a record of transaction id goes to a different topic than the row's INSERT would,
+// as a corrected row can. Call it before that record is enqueued. A Replay knows only the INSERT's topic, so it could
+// treat the row as published while the record was still held for the other topic. Checkpoints therefore have no Stalled
+// until their position has passed the transaction.
+func (l *Ledger) NoteRerouted(id gtid.GTID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.rerouted = &id
 }
 
-// SnapshotEnds tells the Ledger which sequence number the last rows of a snapshot have in the tracker. See
+// SetSnapshotEnd tells the Ledger which sequence number the last rows of a snapshot have in the tracker. See
 // passSnapshotLocked.
-func (l *Ledger) SnapshotEnds(seq uint64) {
+func (l *Ledger) SetSnapshotEnd(seq uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.snapshotEnd = seq
@@ -389,7 +389,7 @@ func (l *Ledger) Progress(server string) Progress {
 	}
 
 	// Stalled lets a restart omit rows, so the restart must read the same rows again. A snapshot's second SELECT may
-	// return different ones. Forget and Rerouted explain the other two conditions.
+	// return different ones. Forget and NoteRerouted explain the other two conditions.
 	repeatable := !l.diverged && l.rerouted == nil && !out.Position.Snapshot.Reading()
 	stalls := len(l.points) > 0 || l.loaded != nil
 	if stalls && repeatable {

@@ -25,7 +25,7 @@ func TestAStallKeepsTheCheckpointInASnapshotOnlyForTheSnapshotsOwnRows(t *testin
 		selected := tracker.BeginRows(1)
 		tracker.Published(selected, 1)
 		tracker.Read(selected, &checkpoint.Snapshot{Ended: new(gtid.Set)})
-		l.SnapshotEnds(selected)
+		l.SetSnapshotEnd(selected)
 		inserted := tracker.Begin(checkpoint.Transaction{Ranges: []gtid.Range{{First: 1, Last: 1}}})
 		tracker.Published(inserted, 1)
 		tracker.Close(inserted)

@@ -272,7 +272,7 @@ func (m *model) read() {
 			m.replay.End()
 			m.replay = nil
 		}
-		m.ledger.Read(row.tx)
+		m.ledger.NoteCommitTime(row.tx)
 		m.seq = m.tracker.Begin(checkpoint.Transaction{Ranges: ranges, CommitMicros: row.tx, Last: idOf(row.tx)})
 	}
 	if m.replay != nil && m.replay.Published(idOf(row.tx), row.topic) {
@@ -433,8 +433,9 @@ func (m *model) finish() {
 		return !r.delivered || held || m.tracker.InFlight() > 0
 	})
 	m.holder.Tend(m.now)
-	if x := m.save(); x.Stalled != nil || x.Position.Set.Count() != 600 || !m.holder.Idle() || m.ledger.Released() != 0 {
-		m.failf("at the end: %+v, idle %t, %d bytes released", x, m.holder.Idle(), m.ledger.Released())
+	if x := m.save(); x.Stalled != nil || x.Position.Set.Count() != 600 ||
+		!m.holder.Idle() || m.ledger.ReleasedBytes() != 0 {
+		m.failf("at the end: %+v, idle %t, %d bytes released", x, m.holder.Idle(), m.ledger.ReleasedBytes())
 	}
 }
 
@@ -493,7 +494,7 @@ func stalledAfter(n int64) (*Ledger, *checkpoint.Tracker) {
 	tracker := checkpoint.NewTracker(&gtid.Set{})
 	l := NewLedger(tracker, "rules", nil)
 	for tx := int64(1); tx <= n; tx++ {
-		l.Read(10 * tx)
+		l.NoteCommitTime(10 * tx)
 		seq := tracker.Begin(checkpoint.Transaction{
 			Ranges: []gtid.Range{{UUID: uuid, First: tx, Last: tx}}, CommitMicros: 10 * tx, Last: idOf(tx),
 		})
