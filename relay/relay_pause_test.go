@@ -168,3 +168,25 @@ func TestAStandbyDoesNotEndThePauseOfTheCheckpoint(t *testing.T) {
 		g.mustStop()
 	})
 }
+
+func TestAStandbyThatTakesOverAPauseDoesNotReportItsUptimeAsLag(t *testing.T) {
+	scenario(t, func(t *testing.T, g *rig) {
+		g.start()
+		told(t, g.relay.Pause)
+		g.mustStop()
+		g.lease.give = false
+		g.lease.loseToOther()
+		g.start()
+		after(time.Hour)
+
+		// The active instance was resumed in the meantime, and has just been paused again.
+		g.place.with(func() { g.place.stored.Paused = time.Now() })
+		g.lease.win()
+		after(10 * time.Second)
+		g.wantPaused(true)
+		if lag := g.relay.Status().LagSeconds; lag != 10 {
+			t.Errorf("the lag is %v s, want the 10 s since the pause", lag)
+		}
+		g.mustStop()
+	})
+}

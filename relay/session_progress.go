@@ -14,6 +14,7 @@ import (
 type progress struct {
 	tracker *checkpoint.Tracker
 	room    chan struct{} // signalled when fewer transactions are in flight
+	began   time.Time     // when the session began
 
 	inSnapshot        atomic.Bool  // the RowSource is being read, not yet the binlog
 	caughtUp          atomic.Bool  // at least once; see atEnd for the present
@@ -28,8 +29,8 @@ type progress struct {
 }
 
 func newProgress(tracker *checkpoint.Tracker) *progress {
-	p := &progress{tracker: tracker, room: make(chan struct{}, 1)}
-	p.polledAt.Store(time.Now().UnixMicro())
+	p := &progress{tracker: tracker, room: make(chan struct{}, 1), began: time.Now()}
+	p.polledAt.Store(p.began.UnixMicro())
 	return p
 }
 
