@@ -300,7 +300,7 @@ func (s *session) lag(st *Status, following bool, p checkpoint.Position) time.Du
 		return since(max(caughtUpAt, p.LastCommitMicros))
 	case st.Halt != nil && storedCommit > 0: // restarted into a halt
 		return since(storedCommit)
-	case !st.PausedSince.IsZero() && st.PausedSince.Before(s.progress.began): // restarted or took over during a pause
+	case !st.PausedSince.IsZero() && !st.PausedSince.After(s.progress.began): // restarted or took over during a pause
 		return time.Since(st.PausedSince)
 	}
 	return time.Since(st.StartedAt)
