@@ -367,8 +367,8 @@ func (f *drainFlags) contestants(ctx context.Context, s *servers) ([]contestant,
 	}
 	tlsWith := func(set string) contestant { return thePart("tls", f.program, "", append(slices.Clone(sets), set)) }
 	all = append(all, tlsWith("source.start=snapshot").named("snapshot"), tlsWith("kafka.compression=lz4").named("lz4"))
-	for _, c := range all {
-		if f.distance > 0 {
+	if f.distance > 0 {
+		for _, c := range all {
 			all = append(all, c.named(c.name+besideKafka))
 		}
 	}

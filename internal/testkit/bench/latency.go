@@ -334,7 +334,8 @@ func (f *latencyFlags) followers(ctx context.Context, s *servers) ([]follower, e
 			all = append(all, follower{name: part, cleansUp: part == "cleanup", start: partsFollow(f.program, f.sets, part)})
 		}
 		for _, w := range all {
-			if w.name += besideKafka; f.distance > 0 && w.start != nil { // the direct writer is the load itself
+			if f.distance > 0 && w.start != nil { // the direct writer is the load itself, so it stays beside MySQL
+				w.name += besideKafka
 				all = append(all, w)
 			}
 		}
