@@ -45,9 +45,9 @@ type archive struct {
 	noSample bool // the position has no commit time that would reveal a file from before a reset
 }
 
-// archivedFile is one file of the archive, with what reading it has shown. That is kept until the file changes, except
-// that each refresh computes needs, count and foreign anew. If File.Err is set, only the file's name
-// can be relied on, and needs may be nil.
+// archivedFile is one file of the archive, with the results of reading it. These results are kept until the file
+// changes, but each refresh computes the fields needs, count and foreign again. If File.Err is set, only the file's
+// name can be relied on, and the field needs may be nil.
 type archivedFile struct {
 	*binlogfile.File
 

@@ -96,7 +96,7 @@ func (r *Reader) reportSchemaChange(effects []ddl.Effect) {
 	})
 }
 
-// trackExistence reports whether a conditional effect, such as that of CREATE TABLE IF NOT EXISTS, took place. It also
+// trackExistence reports whether a conditional statement, such as CREATE TABLE IF NOT EXISTS, had its effect. It also
 // updates absent, the tables that are known not to exist. exists means that the effect's table is known to exist.
 func (c *columnTracker) trackExistence(e ddl.Effect, exists bool, absent *tableSet) bool {
 	key := c.key(TableName(e.Table))

@@ -45,8 +45,8 @@ func scanOptions(l Login, from *gtid.Set) Options {
 	}
 }
 
-// newScanner returns a scanner, without connecting. o.Name must not be that of a relay, whose dump the scanner would
-// end.
+// newScanner returns a scanner, without connecting. o.Name must differ from every relay's name, because the scanner
+// would otherwise end that relay's dump.
 func newScanner(o Options, targets scanTargets) (scanner, error) {
 	r, err := newReader(o)
 	if err != nil {

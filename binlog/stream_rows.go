@@ -119,8 +119,8 @@ func (r *Reader) handleRows(ev *wire.Event) error {
 		table = nil
 	}
 
-	// The names must be found now, because the tracked layout is that of this point in the binlog. On MariaDB,
-	// conversionOf finds them.
+	// The names must be found now, because later DDL changes the tracked layout. On MariaDB, conversionOf finds
+	// the names.
 	lacksNames := table != nil && !table.HasNames && !table.MariaDB
 	if lacksNames && (ev.Inserts() || r.opts.Deletes) {
 		if err := r.columns.fillNames(table); err != nil {

@@ -22,8 +22,8 @@ import (
 
 // When the relay cannot continue without leaving out a row, it "halts": it stops reading, and normally stays up so that
 // it can tell the operator what happened and how to continue. This file defines the cause of a halt (HaltError), the
-// messages and the status that are derived from it, and the relay's current halt (haltState). skip.go and halt_retry.go
-// end a halt.
+// messages and the status that are derived from it, and the relay's current halt (haltState). The code that resolves a
+// halt is in skip.go and halt_retry.go.
 
 // HaltError is why a relay cannot continue without leaving out rows. Exactly one of Poison and Source is set.
 type HaltError struct {

@@ -27,8 +27,8 @@ const (
 	kindTableRow                       // a row that was read from its table
 )
 
-// entry is a row, or something that can explain a row's status: a record, a dead letter or an INSERT in flight. The
-// fingerprint of a row is that of its primary expected record, until chooseExpectedRecords picks another. A new field
+// entry is a row, or something that can explain a row's status: a record, a dead letter or an INSERT in flight. A row
+// has the fingerprint of its primary expected record, until chooseExpectedRecords picks another record. A new field
 // must also be added to encode and decode.
 type entry struct {
 	fingerprint // the hashes by which entries are matched

@@ -126,8 +126,8 @@ func setOf(names []binlog.TableName) map[binlog.TableName]bool {
 	return set
 }
 
-// hasPendingRows reports whether a stray has a pending row. A stray has no policy, so it is read with that of the first
-// pattern that fits its columns.
+// hasPendingRows reports whether a stray has a pending row. A stray has no policy, so it is read with the policy of the
+// first pattern that fits its columns.
 func (p *Poller) hasPendingRows(ctx context.Context, name binlog.TableName) (bool, error) {
 	described, err := catalog.Find(ctx, p.conn.Conn, statementTimeout, name)
 	if described == nil {

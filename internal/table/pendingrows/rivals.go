@@ -23,7 +23,7 @@ import (
 // The scopes that do not depend on the text of the rules' conditions.
 const (
 	allRows  = "all"  // the scope of a poller whose rules ignore no rows
-	someRows = "some" // the scope that every poller with conditions holds, besides that of its own conditions
+	someRows = "some" // the scope that every poller with conditions holds, besides the scope for its own conditions
 )
 
 // The risk and the remedy for relays that share a table's rows.

@@ -93,7 +93,7 @@ func (w *writer) disownAside() {
 //
 // The scan must hold back the rows of those keys until the disowned claims have ended. Otherwise the scan could run
 // while the claims are being marked, and queue only some of their rows again. The last record of a key in Kafka could
-// then be that of an older row.
+// then come from an older row.
 func (w *writer) asideClaims(t *table) (claims map[rowscan.RowID]*Claim, disowned map[recordKey]bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
