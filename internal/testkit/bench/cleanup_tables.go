@@ -18,9 +18,6 @@ import (
 // wantTablesRate is against tablesRelease.
 const wantTablesRate, tablesRelease = 1.5, "0.8.0"
 
-// oneWay is what the proxy before MySQL adds in each direction, at least.
-const oneWay = 500 * time.Microsecond
-
 var manyTables = workload{Name: "tables", Rows: 50_000, PerTx: 10, JSON: 290, Partitions: 4, Tables: 100}
 
 func cleanupTablesCommand(ctx context.Context, g global, args []string) ([]*table, error) {
@@ -29,6 +26,7 @@ func cleanupTablesCommand(ctx context.Context, g global, args []string) ([]*tabl
 	flags.IntVar(&f.rounds, "rounds", g.rounds(3), "measured runs of each contestant")
 	flags.StringVar(&f.program, "relay", "", "the relay's program (default: built from the working tree)")
 	flags.Var(&f.releases, "release", "an earlier release to compare with, as in 0.8.0=PROGRAM; may be repeated")
+	flags.DurationVar(&f.distance, "distance", shortRoundTrip, "what a proxy adds to each round trip to MySQL, at least")
 	if err := flags.Parse(args); err != nil {
 		return nil, err
 	}
@@ -47,7 +45,7 @@ func cleanupTablesCommand(ctx context.Context, g global, args []string) ([]*tabl
 		return nil, err
 	}
 	defer proxy.Close()
-	proxy.Delay(oneWay)
+	proxy.Delay(f.distance / 2)
 	s.MySQL = proxy.Addr()
 
 	contestants := f.deletingRelays(s)
@@ -63,7 +61,7 @@ func cleanupTablesCommand(ctx context.Context, g global, args []string) ([]*tabl
 	}
 
 	t := &table{Name: "cleanup-tables", Contestants: namesOf(contestants)}
-	t.About = fmt.Sprintf("deleting %d rows from %d tables, %v away", manyTables.Rows, manyTables.Tables, 2*oneWay)
+	t.About = fmt.Sprintf("deleting %d rows from %d tables, %v away", manyTables.Rows, manyTables.Tables, f.distance)
 	t.add(figureDeleted, 0, func(c string) []float64 { return rates[c] })
 	t.judge(figureDeleted, t.ratio(figureDeleted, tablesRelease, wantTablesRate, false))
 	return []*table{t}, nil

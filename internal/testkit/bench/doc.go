@@ -8,7 +8,7 @@
 //	cleanup       publishes a backlog and empties its table: with the production relay, also beside 40 running threads,
 //	              and with a DELETE job beside a plain relay
 //	cleanup-tables
-//	              deletes a backlog from 100 tables of a distant server; -release adds an earlier release
+//	              deletes a backlog from 100 tables of a server that is -distance away; -release adds an earlier release
 //	sustained     finds the highest rate at which the lag and the table stay level: for a plain relay and for Debezium,
 //	              each with a DELETE job, and for the production relay. All use TLS, and they take turns. Those that
 //	              end in -high have the settings for a high rate. The upper limit is job, which only deletes
