@@ -15,7 +15,7 @@ import (
 // runFiles have the runs that the documentation shows, in runFolder. The documentation names the machine of the first.
 var runFiles = []string{
 	"backlog.json", "backlog-10ms.json", "latency.json", "latency-2ms.json", "latency-10ms.json",
-	"latency-10ms-24.json", "sustained.json", "cleanup.json",
+	"latency-10ms-24.json", "sustained.json", "cleanup.json", "cleanup-10ms.json",
 }
 
 const runFolder = "docs/performance"
@@ -117,15 +117,19 @@ func (r *report) block(name string) (string, error) {
 			r.Date, quick, r.Host.Cores, r.Host.Processor, digits(r.Host.MemoryGiB), r.Host.Kernel,
 			strings.Join(r.Versions, ", "))), nil
 	case "headline":
-		return r.comparison("Figure", headlineLines)
+		return r.comparison(setupHeadings("Figure"), headlineLines)
 	case "latency":
-		return r.comparison("Round trip to Kafka", latencyLines(), "Direct writer")
+		return r.comparison(setupHeadings("Latency", "Direct writer"), latencyLines())
 	case "cpu":
-		return r.comparison("CPU time for each row", cpuLines)
+		return r.comparison(setupHeadings("CPU time for each row"), cpuLines)
 	case "backlog":
-		return r.comparison("Clearing a backlog", backlogLines)
+		return r.comparison(setupHeadings("Clearing a backlog"), backlogLines)
 	case "sustained":
-		return r.comparison("Sustained load", sustainedLines(), "No publisher")
+		return r.comparison(setupHeadings("Sustained load", "No publisher"), sustainedLines())
+	case "sides":
+		return r.comparison(sideHeadings, sideLines)
+	case "compression":
+		return r.compression()
 	case "round-trips":
 		return r.roundTrips()
 	case "cleanup":

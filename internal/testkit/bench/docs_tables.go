@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"math"
 	"strconv"
@@ -18,6 +19,11 @@ const (
 	productionConfiguration = "Production configuration"
 )
 
+// setupHeadings returns the headings of a table that has a column for each setup, followed by any further columns.
+func setupHeadings(corner string, more ...string) []string {
+	return append([]string{corner, publishingOnly, productionConfiguration, "Debezium"}, more...)
+}
+
 // tableLine is a line of a comparison. Its contestants are in the order of the columns; "" was not measured.
 type tableLine struct {
 	what              string
@@ -26,55 +32,50 @@ type tableLine struct {
 	contestants       []string
 }
 
-// beside returns the contestants for the usual three columns.
-func beside(debezium string) []string { return []string{"tls", "production", debezium} }
+// setups returns the contestants for the three columns of setupHeadings.
+func setups(debezium string) []string { return []string{"tls", "production", debezium} }
 
 const (
-	oneMachine  = "latency-500"
-	longBacklog = "drain-" + headline
+	oneMachine     = "latency-500"
+	morePartitions = oneMachine + "-10ms-24-partitions"
+	longBacklog    = "drain-" + headline
 )
 
 // headlineLines are the README's comparison.
 var headlineLines = []tableLine{
-	{"Median latency, with Kafka on the same machine", oneMachine, figureP50, "ms", beside(debeziumLatency)},
-	{"Median latency, with Kafka 2 ms away", oneMachine + "-2ms", figureP50, "ms", beside(debeziumLatency)},
-	{"p99 latency, with Kafka on the same machine", oneMachine, figureP99, "ms", beside(debeziumLatency)},
-	{"p99 latency, with Kafka 2 ms away", oneMachine + "-2ms", figureP99, "ms", beside(debeziumLatency)},
-	{"Clearing a backlog", longBacklog, figureRate, "rows/s", beside(debeziumBacklog)},
+	{"Median latency, with Kafka on the same machine", oneMachine, figureP50, "ms", setups(debeziumLatency)},
+	{"Median latency, with Kafka 2 ms away", oneMachine + "-2ms", figureP50, "ms", setups(debeziumLatency)},
+	{"p99 latency, with Kafka on the same machine", oneMachine, figureP99, "ms", setups(debeziumLatency)},
+	{"p99 latency, with Kafka 2 ms away", oneMachine + "-2ms", figureP99, "ms", setups(debeziumLatency)},
+	{"Clearing a backlog", longBacklog, figureRate, "rows/s", setups(debeziumBacklog)},
 	{"Sustained load", "sustained", figureRate, "rows/s", tunedForHighRate},
-	{"Peak memory", longBacklog, figurePeak, "MiB", beside(debeziumSmall)},
+	{"Peak memory", longBacklog, figurePeak, "MiB", setups(debeziumSmall)},
 }
 
 var tunedForHighRate = []string{"tls" + forHighRate, "production" + forHighRate, debeziumSteady + forHighRate}
 
 // latencyLines have a fourth column, for the direct writer.
-func latencyLines() (lines []tableLine) {
-	for _, where := range []struct{ label, suffix, tls, direct string }{
-		{"The same machine", "", "tls", "direct"},
-		{"2 ms", "-2ms", "tls", "direct"},
-		{"10 ms", "-10ms", "", "direct"},
-		{"10 ms, with 24 partitions", "-10ms-24-partitions", "", ""},
-	} {
-		benchmark, contestants := oneMachine+where.suffix, []string{where.tls, "production", debeziumLatency, where.direct}
-		lines = append(lines,
-			tableLine{where.label + ": median", benchmark, figureP50, "ms", contestants},
-			tableLine{where.label + ": p99", benchmark, figureP99, "ms", contestants})
+func latencyLines() []tableLine {
+	contestants := append(setups(debeziumLatency), "direct")
+	return []tableLine{
+		{"Median, with Kafka on the same machine", oneMachine, figureP50, "ms", contestants},
+		{"p99, with Kafka on the same machine", oneMachine, figureP99, "ms", contestants},
+		{"Median, with Kafka 2 ms away", oneMachine + "-2ms", figureP50, "ms", contestants},
+		{"p99, with Kafka 2 ms away", oneMachine + "-2ms", figureP99, "ms", contestants},
 	}
-	return lines
 }
 
 var cpuLines = []tableLine{
-	{"Kafka on the same machine", oneMachine, figureMessage, "µs", beside(debeziumLatency)},
-	{"Kafka 2 ms away", oneMachine + "-2ms", figureMessage, "µs", beside(debeziumLatency)},
+	{"Kafka on the same machine", oneMachine, figureMessage, "µs", setups(debeziumLatency)},
+	{"Kafka 2 ms away", oneMachine + "-2ms", figureMessage, "µs", setups(debeziumLatency)},
 }
 
 var backlogLines = []tableLine{
-	{"Rate, with Kafka on the same machine", longBacklog, figureRate, "rows/s", beside(debeziumBacklog)},
-	{"Rate, with Kafka 10 ms away", longBacklog + "-10ms", figureRate, "rows/s", beside(debeziumBacklog)},
-	{"The program's CPU time for each row", longBacklog, figureCPU, "µs", beside(debeziumBacklog)},
-	{"MySQL's and Kafka's CPU time for each row", longBacklog, figureServers, "µs", beside(debeziumBacklog)},
-	{"Peak memory", longBacklog, figurePeak, "MiB", beside(debeziumSmall)},
-	{"Time from the start to the first record", longBacklog, figureFirst, "s", beside(debeziumBacklog)},
+	{"Rate", longBacklog, figureRate, "rows/s", setups(debeziumBacklog)},
+	{"The program's CPU time for each row", longBacklog, figureCPU, "µs", setups(debeziumBacklog)},
+	{"MySQL's and Kafka's CPU time for each row", longBacklog, figureServers, "µs", setups(debeziumBacklog)},
+	{"Peak memory", longBacklog, figurePeak, "MiB", setups(debeziumSmall)},
+	{"Time from the start to the first record", longBacklog, figureFirst, "s", setups(debeziumBacklog)},
 }
 
 // sustainedLines have a fourth column, for the job alone.
@@ -88,14 +89,36 @@ func sustainedLines() []tableLine {
 	}
 }
 
+var sideHeadings = []string{
+	"Across a link of 10 ms", "Relay beside Kafka", "Relay beside MySQL", "Debezium beside Kafka",
+	"Debezium beside MySQL",
+}
+
+// sides returns the contestants for the columns of sideHeadings. debezium is "" if only the relay was measured.
+func sides(relay, debezium string) []string {
+	if debezium == "" {
+		return []string{relay + besideKafka, relay, "", ""}
+	}
+	return []string{relay + besideKafka, relay, debezium + besideKafka, debezium}
+}
+
+// sideLines compare the two sides of a long link.
+var sideLines = []tableLine{
+	{"Median latency", oneMachine + "-10ms", figureP50, "ms", sides("production", debeziumLatency)},
+	{"p99 latency", oneMachine + "-10ms", figureP99, "ms", sides("production", debeziumLatency)},
+	{"Median latency, 24 partitions", morePartitions, figureP50, "ms", []string{"", "production", "", debeziumLatency}},
+	{"p99 latency, 24 partitions", morePartitions, figureP99, "ms", []string{"", "production", "", debeziumLatency}},
+	{"Clearing a backlog", longBacklog + "-10ms", figureRate, "rows/s", sides("production", debeziumBacklog)},
+	{"Publishing a snapshot", longBacklog + "-10ms", figureRate, "rows/s", sides("snapshot", "")},
+	{"Deleting published rows", "cleanup-10ms", figureDeleted, "rows/s", sides("production", "")},
+}
+
 func markdownRow(cells ...string) string { return "| " + strings.Join(cells, " | ") + " |\n" }
 
-// comparison returns a table, followed by a sentence on how far its single runs lie from the medians. corner heads the
-// first column, and more heads the columns after Debezium's.
-func (r *report) comparison(corner string, lines []tableLine, more ...string) (string, error) {
+// comparison returns a table, followed by a sentence on how far its single runs lie from the medians.
+func (r *report) comparison(headings []string, lines []tableLine) (string, error) {
 	var b strings.Builder
-	columns := append([]string{corner, publishingOnly, productionConfiguration, "Debezium"}, more...)
-	b.WriteString(markdownRow(columns...) + "|---|" + strings.Repeat("--:|", len(columns)-1) + "\n")
+	b.WriteString(markdownRow(headings...) + "|---|" + strings.Repeat("--:|", len(headings)-1) + "\n")
 
 	var farthest float64
 	for _, l := range lines {
@@ -146,19 +169,32 @@ func twoDigits(value float64) string {
 	return text
 }
 
+// compression returns a sentence on what LZ4 saves.
+func (r *report) compression() (string, error) {
+	plain, plainErr := r.spread(longBacklog, figureStored, "tls")
+	compressed, compressedErr := r.spread(longBacklog, figureStored, "lz4")
+	if err := errors.Join(plainErr, compressedErr); err != nil {
+		return "", err
+	}
+	return wrap(fmt.Sprintf("With LZ4, a row of this backlog takes %s bytes in Kafka instead of %s.",
+		twoDigits(compressed.Median), twoDigits(plain.Median))), nil
+}
+
 // roundTrips returns the table of what the proxies really added in the latency benchmarks.
 func (r *report) roundTrips() (string, error) {
-	var b strings.Builder
-	b.WriteString("| Nominal round trip to Kafka | Added for Kafka | Added for MySQL |\n|---|--:|--:|\n")
-	for _, distance := range []int{2, 10} {
-		t, err := r.table(fmt.Sprintf("%s-%dms", oneMachine, distance))
-		if err != nil {
-			return "", err
-		}
-		m := t.RoundTrips
-		fmt.Fprintf(&b, "| %d ms | %.1f ms | %.1f ms |\n", distance, m.Kafka-m.KafkaDirect, m.MySQL-m.MySQLDirect)
+	zones, zonesErr := r.table(oneMachine + "-2ms")
+	regions, regionsErr := r.table(oneMachine + "-10ms")
+	if err := errors.Join(zonesErr, regionsErr); err != nil {
+		return "", err
 	}
-	return b.String(), nil
+
+	line := func(place string, m *roundTrips) string {
+		return fmt.Sprintf("| %s | %.1f ms | %.1f ms |\n", place, m.Kafka-m.KafkaDirect, m.MySQL-m.MySQLDirect)
+	}
+	return "| The program runs | Added for Kafka | Added for MySQL |\n|---|--:|--:|\n" +
+		line("With Kafka 2 ms away", zones.RoundTrips) +
+		line("Beside Kafka, across a link of 10 ms", regions.RoundTripsBesideKafka) +
+		line("Beside MySQL, across a link of 10 ms", regions.RoundTrips), nil
 }
 
 // cleanup returns the table that compares the delayed delete with a job.
