@@ -116,8 +116,9 @@ func (r *report) block(name string) (string, error) {
 		return wrap(fmt.Sprintf("Measured on %s%s: %d cores of %s, %s GiB, Linux %s; %s.",
 			r.Date, quick, r.Host.Cores, r.Host.Processor, digits(r.Host.MemoryGiB), r.Host.Kernel,
 			strings.Join(r.Versions, ", "))), nil
-	case "headline":
-		return r.comparison(setupHeadings("Figure"), headlineLines)
+	case "headline": // the README leaves the variation between runs to docs/performance.md
+		text, _, err := r.medians(setupHeadings("Figure"), headlineLines)
+		return text, err
 	case "latency":
 		return r.comparison(setupHeadings("Latency", "Direct writer"), latencyLines())
 	case "cpu":

@@ -117,10 +117,20 @@ func markdownRow(cells ...string) string { return "| " + strings.Join(cells, " |
 
 // comparison returns a table, followed by a sentence on how far its single runs lie from the medians.
 func (r *report) comparison(headings []string, lines []tableLine) (string, error) {
+	text, farthest, err := r.medians(headings, lines)
+	if err != nil {
+		return "", err
+	}
+	const variation = "\nEach value is the median of at least %d runs. Single runs differ from it by up to %.0f%%.\n"
+	return text + fmt.Sprintf(variation, leastRuns, math.Ceil(100*farthest)), nil
+}
+
+// medians returns a table of medians. farthest is the largest difference between a single run and its median, as a
+// fraction of that median.
+func (r *report) medians(headings []string, lines []tableLine) (text string, farthest float64, err error) {
 	var b strings.Builder
 	b.WriteString(markdownRow(headings...) + "|---|" + strings.Repeat("--:|", len(headings)-1) + "\n")
 
-	var farthest float64
 	for _, l := range lines {
 		cells := []string{l.what}
 		for _, contestant := range l.contestants {
@@ -131,17 +141,14 @@ func (r *report) comparison(headings []string, lines []tableLine) (string, error
 
 			s, err := r.spread(l.benchmark, l.figure, contestant)
 			if err != nil {
-				return "", err
+				return "", 0, err
 			}
 			cells = append(cells, twoDigits(s.Median)+" "+l.unit)
 			farthest = max(farthest, s.Max/s.Median-1, 1-s.Min/s.Median)
 		}
 		b.WriteString(markdownRow(cells...))
 	}
-
-	fmt.Fprintf(&b, "\nEach value is the median of at least %d runs. Single runs differ from it by up to %.0f%%.\n",
-		leastRuns, math.Ceil(100*farthest))
-	return b.String(), nil
+	return b.String(), farthest, nil
 }
 
 // spread returns a contestant's figure, if it has enough runs to be published.
