@@ -78,8 +78,8 @@ func (l *timeLimit) awaitReady(cfg *config.Config, source string) error {
 
 var reloadInProgress = regexp.MustCompile(`(?m)^outbox_relay_config_reload_in_progress(\{.*\})? 1$`)
 
-// isReloading reports whether the relay is reloading its configuration. A reload belongs to the process and not to a
-// source, so only the metrics show it.
+// isReloading reports whether the relay is reloading its configuration. It reads the metrics, because the status of
+// an earlier release does not show a reload.
 func isReloading(h config.HTTP) bool {
 	r, err := callRelay(h, http.MethodGet, "/metrics", nil, statusTimeout)
 	return err == nil && reloadInProgress.Match(r.body)

@@ -51,7 +51,7 @@ type Reloader struct {
 	audits   *audit.Group // nil with one source
 
 	reloads    *prometheus.CounterVec
-	inProgress prometheus.Gauge                // status --wait reads it
+	inProgress atomic.Bool                     // whether a reload is being checked or applied
 	reloading  sync.Mutex                      // held throughout Reload, so that reloads take turns
 	failure    atomic.Pointer[problem.Problem] // why the last reload failed; nil if it did not
 }
@@ -63,9 +63,6 @@ func NewReloader(cfg *config.Config, log *slog.Logger, level *slog.LevelVar, reg
 		reloads: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "outbox_relay_config_reloads_total", Help: "Reloads of the configuration, by result: success or failure.",
 		}, []string{"result"}),
-		inProgress: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "outbox_relay_config_reload_in_progress", Help: "1 while a reload is being checked or applied.",
-		}),
 	}
 	if each := cfg.Each(); len(each) > 1 {
 		r.audits = audit.NewGroup(cmp.Or(cfg.Audit.Delay, setup.DefaultAuditDelay), setup.SpoolDir(each[0]))
@@ -80,10 +77,18 @@ func NewReloader(cfg *config.Config, log *slog.Logger, level *slog.LevelVar, reg
 		}
 		return 1
 	})
+	inProgress := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "outbox_relay_config_reload_in_progress", Help: "1 while a reload is being checked or applied.",
+	}, func() float64 {
+		if r.inProgress.Load() {
+			return 1
+		}
+		return 0
+	})
 	// Create both series now, so that they are exported as 0 before the first reload.
 	r.reloads.WithLabelValues("success")
 	r.reloads.WithLabelValues("failure")
-	reg.MustRegister(r.reloads, r.inProgress, successful)
+	reg.MustRegister(r.reloads, inProgress, successful)
 	return r
 }
 
@@ -91,7 +96,7 @@ func NewReloader(cfg *config.Config, log *slog.Logger, level *slog.LevelVar, reg
 func (r *Reloader) Add(source *config.Config, flags setup.RunOptions, log *slog.Logger) *Runner {
 	flags.Member, flags.Audits = r.leases.Add(flags.Identity(source).Name), r.audits
 	runner := &Runner{
-		cfg: source, flags: flags, log: log, reloadError: &r.failure,
+		cfg: source, flags: flags, log: log, reloading: &r.inProgress, reloadError: &r.failure,
 		reportRevert: func(err error) { r.reportFailure(log, err) },
 	}
 	runner.takenOver = func() []string { return takenOver(runner.config(), r.sources()) }
@@ -120,8 +125,8 @@ func (r *Reloader) Reload(ctx context.Context, load func() (*config.Config, erro
 
 	r.reloading.Lock()
 	defer r.reloading.Unlock()
-	r.inProgress.Set(1)
-	defer r.inProgress.Set(0)
+	r.inProgress.Store(true)
+	defer r.inProgress.Store(false)
 
 	cfg, err := load()
 	var changed map[*Runner]*config.Config

@@ -1,12 +1,21 @@
 package app
 
 import (
+	"errors"
 	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
 	"slices"
 	"testing"
 
+	"github.com/prometheus/client_golang/prometheus"
+
+	"outbox-relay/config"
+	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/checks"
+	"outbox-relay/relay"
 	"outbox-relay/relay/preflight"
 )
 
@@ -47,5 +56,57 @@ func TestARefusedReloadKeepsCommandsOutOfItsDescription(t *testing.T) {
 	want := []string{"kafka-acls.sh --topic a", "kafka-acls.sh --cluster", "kafka-acls.sh --topic b", reloadStep}
 	if !slices.Equal(commands, want) {
 		t.Errorf("the commands are %q, want %q", commands, want)
+	}
+}
+
+func TestTheStatusIsIncompleteUntilAReloadHasItsResult(t *testing.T) {
+	t.Parallel()
+	path := filepath.Join(t.TempDir(), "outbox-relay.yaml")
+	text := "name: orders\ntables: [{table: app.o}]\nsource: {address: '127.0.0.1:1', user: relay}\n" +
+		"kafka: {brokers: ['127.0.0.1:1']}"
+	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	cfg, err := config.Load(config.Options{File: path})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for _, c := range []struct {
+		name         string
+		loadErr      error
+		wantProblems int
+	}{
+		{name: "accepted"},
+		{name: "refused", loadErr: errors.New("unknown key"), wantProblems: 1},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			log, reg := slog.New(slog.DiscardHandler), prometheus.NewRegistry()
+			reloader := NewReloader(cfg, log, new(slog.LevelVar), reg)
+			runner := reloader.Add(cfg, setup.RunOptions{Sink: setup.SinkKafka}, log)
+			o, err := RelayOptions(cfg, runner.flags, log, reg)
+			if err != nil {
+				t.Fatal(err)
+			}
+			o.Wiring.DeadLetters = nil // their count needs Kafka, and the status would be incomplete without the count
+			if runner.relay, err = relay.New(o); err != nil {
+				t.Fatal(err)
+			}
+
+			err = reloader.Reload(t.Context(), func() (*config.Config, error) {
+				if s := runner.Status(); s.Problems != nil || !slices.Contains(s.Checking, problem.ReloadFailed) {
+					t.Errorf("during the reload, the problems are %v, and the relay is checking for %v", s.Problems, s.Checking)
+				}
+				return cfg, c.loadErr
+			})
+			if !errors.Is(err, c.loadErr) {
+				t.Fatalf("the reload returned %v, want %v", err, c.loadErr)
+			}
+
+			if s := runner.Status(); s.Problems == nil || len(s.Problems) != c.wantProblems || len(s.Checking) > 0 {
+				t.Errorf("after the reload, the problems are %v, and the relay is checking for %v", s.Problems, s.Checking)
+			}
+		})
 	}
 }

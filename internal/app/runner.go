@@ -34,6 +34,7 @@ type Runner struct {
 	log          *slog.Logger
 	metrics      *relay.Registrations
 	reportRevert func(error)                       // reports that the reloaded rules could not start
+	reloading    *atomic.Bool                      // whether the process is checking or applying a reload
 	reloadError  *atomic.Pointer[problem.Problem]  // why the process's last reload failed; holds nil if it did not
 	overlaps     atomic.Pointer[[]problem.Problem] // warnings about tables that other sources read too
 	misfits      atomic.Pointer[[]problem.Problem] // the tables that do not fit; see wireTableChecksLocked
@@ -165,6 +166,9 @@ func (r *Runner) current() *relay.Relay {
 
 // Status returns the relay's status, and adds the problems that only the runner knows about, such as a failed reload.
 func (r *Runner) Status() relay.Status {
+	// A reload stores its failure before it ends. Reading in the opposite order could miss both the reload and its result.
+	reloading := r.reloading.Load()
+
 	s := r.current().Status()
 	s.Entry, s.Checkpoint.Location = r.entry, r.location
 	own := report.List(&s)
@@ -189,6 +193,14 @@ func (r *Runner) Status() relay.Status {
 		s.Problems = problem.List(s.Name, withMisfits(slices.Concat(own, more), *misfits))
 	} else if len(more) > 0 {
 		s.Problems = problem.List(s.Name, slices.Concat(own, more))
+	}
+
+	// The reload may yet fail, so the status must not say that there are no problems.
+	if reloading {
+		s.Checking = append(s.Checking, problem.ReloadFailed)
+		if len(s.Problems) == 0 {
+			s.Problems = nil
+		}
 	}
 	return s
 }
