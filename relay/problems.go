@@ -223,9 +223,12 @@ func (c *problemCollector) addStallEffects(stall *StallStatus, list []problem.Pr
 			}
 		}
 		// A topic that has accepted records before is not misspelled. Its ACLs are the cause, so the steps that change or
-		// discard rows are hidden. They still appear in JSON.
-		if p.Reason == "not_authorized" && slices.Contains(c.previouslyWrittenTopics, p.Topic) {
+		// discard rows are hidden. Any other topic needs those steps, and shows only one way to grant the ACLs instead. The
+		// hidden steps still appear in JSON.
+		if denied := p.Reason == "not_authorized"; denied && slices.Contains(c.previouslyWrittenTopics, p.Topic) {
 			p.Steps = p.Steps.OnlyFixesShown()
+		} else if denied {
+			p.Steps = p.Steps.OneFixCommandShown()
 		}
 	}
 

@@ -179,12 +179,7 @@ func (s Steps) broadFirst() Steps {
 		return s
 	}
 
-	reordered := Steps{s[i]}
-	for _, step := range slices.Concat(s[:i], s[i+1:]) {
-		step.ByHand = step.ByHand || step.Kind == Fix && step.Command != ""
-		reordered = append(reordered, step)
-	}
-	return reordered
+	return slices.Concat(s[i:i+1], s[:i], s[i+1:]).OneFixCommandShown()
 }
 
 // stallsLike reports whether p and other are two topics that are stalled for the same reason.

@@ -278,6 +278,15 @@ func (s Steps) OnlyFixesShown() Steps {
 	return s
 }
 
+// OneFixCommandShown returns the steps with ByHand set on every command of the kind Fix after the first step.
+func (s Steps) OneFixCommandShown() Steps {
+	s = slices.Clone(s)
+	for i := 1; i < len(s); i++ {
+		s[i].ByHand = s[i].ByHand || s[i].Kind == Fix && s[i].Command != ""
+	}
+	return s
+}
+
 // WithoutRestarts returns only the steps that leave the relay's session running.
 func (s Steps) WithoutRestarts() Steps {
 	return slices.DeleteFunc(slices.Clone(s), func(step Step) bool { return step.Restarts })
