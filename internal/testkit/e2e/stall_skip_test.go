@@ -8,6 +8,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -24,6 +25,9 @@ func (s markSite) refuses(r *e2e.Relay, says string, args ...string) {
 		s.t.Fatalf("%v does not say %q: %+v, %v", args, says, out, err)
 	}
 }
+
+// remedyAfterStall matches advice that puts both ways to publish a large row after the end of the stall.
+var remedyAfterStall = regexp.MustCompile(`only then set kafka\.compression to gzip.*; or raise max\.message\.bytes`)
 
 func TestNoSkipDropsTheOnlyCopyOfWaitingRows(t *testing.T) {
 	t.Parallel()
@@ -68,7 +72,7 @@ VALUES ('` + kind + `', 'd', 'Large', JSON_OBJECT('note', REPEAT('x', 2000000)),
 				skip = []string{"skip", haltedAt(t, r)}
 			}
 			if st, err := r.Status(testContext(t)); err != nil ||
-				st.Halt != nil && !strings.Contains(st.Halt.Remedy, "only then raise max.message.bytes") {
+				st.Halt != nil && !remedyAfterStall.MatchString(st.Halt.Remedy) {
 				t.Errorf("the halt advises a restart that loses the waiting rows: %+v, %v", st.Halt, err)
 			}
 			if c == "archived" {
