@@ -54,6 +54,9 @@ func TestMoveByReplication(t *testing.T) {
 			sandbox.Require(t, green.CatchUp(testContext(t), blue))
 			sandbox.Require(t, green.Exec(testContext(t), "FLUSH LOCAL BINARY LOGS"))
 			sandbox.Require(t, green.PurgeAllBut(testContext(t), 1)) // as if it had started from a backup
+			if o.Config == moveAudit {
+				m.awaitAudit() // as the page says, because the new server has no binlog from before the backup
+			}
 			m.names = []string{"old-db:3306", blue.Addr(), "new-db:3306", green.Addr()}
 			// A replica that lags fails the check. As the page says, the operator lets it catch up and checks again.
 			sandbox.Require(t, green.Exec(testContext(t), "STOP REPLICA SQL_THREAD"))
