@@ -56,11 +56,8 @@ func (st *Status) haltsAtLargeRowOf(table string) bool {
 // Kafka has never acknowledged a record for the topic, and its rows are either waiting or were skipped with the topic.
 // The check needs no row ids, so it works even if there are more rows than a row list can store.
 func (o *Options) topicRowsAlreadyListed(topic, table string, c *checkpoint.Checkpoint, st *Status) bool {
-	// written tracks the topics for which Kafka has acknowledged a record, and c.TopicIDs is its stored form. The topic is
-	// certainly unwritten only if c.TopicIDs is empty, or if Lacks reports that only other topics were written.
-	written := o.Wiring.Topics
-	neverWritten := written != nil && (c.TopicIDs == "" || written.Lacks(topic))
-	if !neverWritten {
+	// Ask the publisher, because c.TopicIDs learns of a topic's first record or its retirement only with the next save.
+	if topics := o.Wiring.Topics; topics == nil || !topics.Unwritten(topic) {
 		return false
 	}
 

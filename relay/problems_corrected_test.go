@@ -65,3 +65,33 @@ func TestOnlyCorrectionsAreLeftToOtherProblems(t *testing.T) {
 		}
 	}
 }
+
+func TestACorrectionIsRecognizedBeforeTheWrittenTopicsAreSaved(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		saved, written []string
+		shown          bool
+	}{
+		"no topic is written":                  {},
+		"the only written topic has retired":   {saved: []string{"old"}},
+		"the first record went elsewhere":      {written: []string{"other"}},
+		"the first record went to this topic":  {written: []string{"order"}, shown: true},
+		"a later record has reached the topic": {saved: []string{"old"}, written: []string{"old", "order"}, shown: true},
+	} {
+		var saved, written conn.TopicIDs
+		for _, topic := range c.saved {
+			saved.Wrote("cluster", topic, "id")
+		}
+		for _, topic := range c.written {
+			written.Wrote("cluster", topic, "id")
+		}
+		o := Options{Wiring: wiring.Relay{Topics: &written}}
+		filled := rowlist.List{{Table: "t", IDs: map[string]int64{"1": 1}, Topics: []string{"order"}}}
+		last := &checkpoint.Checkpoint{TopicIDs: saved.State(), Filled: filled}
+		st := Status{Stall: &StallStatus{Topics: []StalledTopic{{Topic: "order"}}}}
+
+		if shown := len(o.withoutCorrectedRows(last, &st).Filled) > 0; shown != c.shown {
+			t.Errorf("%s: the updated row is shown: %t, want %t", name, shown, c.shown)
+		}
+	}
+}

@@ -59,8 +59,8 @@ func (e SomeBrokersError) Unwrap() error { return e.Err }
 type Topics interface {
 	// Names returns those whose names are known.
 	Names() []string
-	// Lacks reports whether a topic is known not to be among them.
-	Lacks(topic string) bool
+	// Unwritten reports whether a topic is known not to be among them.
+	Unwritten(topic string) bool
 	Forget(topic string)
 	// Offsets returns the value of Checkpoint.TopicOffsets, which LoadOffsets takes.
 	Offsets() string

@@ -74,14 +74,17 @@ func (t *TopicIDs) Replaced(cluster, topic, id string) bool {
 	return t.cluster == digest(cluster) && id != "" && known != "" && known != digest(id)
 }
 
-// Lacks reports whether only other topics have acknowledged records. It is false if t is empty or full, and on brokers
-// without ids, whose topics earlier releases did not note.
-func (t *TopicIDs) Lacks(topic string) bool {
+// Unwritten reports whether the topic has acknowledged no records, or has been forgotten since. It is false if t is
+// full, and on brokers without ids, whose topics earlier releases did not note.
+func (t *TopicIDs) Unwritten(topic string) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	identified := len(t.ids) > 0 && !slices.Contains(slices.Collect(maps.Values(t.ids)), "")
+	identified := !slices.Contains(slices.Collect(maps.Values(t.ids)), "")
 	return identified && len(t.ids) < maxTopicIDs && t.ids[digest(topic)] == ""
 }
+
+// Lacks is like Unwritten, but is false if t is empty, as it is for a checkpoint of a release that noted no topics.
+func (t *TopicIDs) Lacks(topic string) bool { return t.State() != "" && t.Unwritten(topic) }
 
 // Forget removes a topic that is retired, or whose loss is about to be reported. Deleting waits for the next survey.
 func (t *TopicIDs) Forget(topic string) {

@@ -116,3 +116,24 @@ func TestForgettingATopicOutdatesTheSurvey(t *testing.T) {
 		t.Error("the survey still counts")
 	}
 }
+
+func TestUnwrittenAndLacksDifferOnlyIfNoTopicIsKnown(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		ids              map[string]string
+		unwritten, lacks bool
+	}{
+		"empty":               {unwritten: true},
+		"another topic":       {ids: map[string]string{"other": "id"}, unwritten: true, lacks: true},
+		"this topic":          {ids: map[string]string{"orders": "id"}},
+		"brokers without ids": {ids: map[string]string{"other": ""}},
+	} {
+		var ids TopicIDs
+		for topic, id := range c.ids {
+			ids.Wrote("cluster", topic, id)
+		}
+		if unwritten, lacks := ids.Unwritten("orders"), ids.Lacks("orders"); unwritten != c.unwritten || lacks != c.lacks {
+			t.Errorf("%s: Unwritten is %t and Lacks is %t, want %t and %t", name, unwritten, lacks, c.unwritten, c.lacks)
+		}
+	}
+}
