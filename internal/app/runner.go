@@ -166,7 +166,8 @@ func (r *Runner) current() *relay.Relay {
 
 // Status returns the relay's status, and adds the problems that only the runner knows about, such as a failed reload.
 func (r *Runner) Status() relay.Status {
-	// A reload stores its failure before it ends. Reading in the opposite order could miss both the reload and its result.
+	// Read r.reloading before r.reloadError. A reload stores its error and then clears the flag, so the opposite order
+	// could miss both.
 	reloading := r.reloading.Load()
 
 	s := r.current().Status()
