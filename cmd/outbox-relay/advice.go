@@ -74,7 +74,7 @@ func (a *cli) adviceFor(cfg, one *config.Config) (f setup.RunOptions) {
 	f.Flags, _ = a.configFlags(cfg)
 	f.Tables = tableArguments(cfg)
 	if len(cfg.Sources) > 0 {
-		f.Source = one.Name
+		f.Source, f.Process = one.Name, cfg
 	}
 	return f
 }

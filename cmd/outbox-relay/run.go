@@ -274,7 +274,7 @@ func member(
 ) (*fleet.Member, error) {
 	several := len(cfg.Sources) > 0
 	if log = sourceLog(cfg, source, log); several {
-		opts.Source = source.Name
+		opts.Source, opts.Process = source.Name, cfg
 	}
 
 	if err := start.PassUnused(context.Background(), source, opts, log); err != nil {

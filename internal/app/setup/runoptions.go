@@ -35,6 +35,9 @@ type RunOptions struct {
 	Flags         string // --config and --set for printed commands, quoted, each after a space
 	Tables        string // the tables of a relay without a configuration file, in the form of Flags; otherwise empty
 
+	// Process is the configuration of the whole process, with all of its sources. It is nil with only one source.
+	Process *config.Config
+
 	// The running process sets these.
 	Store  *checkpoint.Store // the open store, which outlives a reload; nil if there are no reloads
 	Member *lease.Member     // the lease among those of the process; may be nil

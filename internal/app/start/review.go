@@ -43,7 +43,7 @@ func Review(
 	defer cancel()
 	if first {
 		server := sync.OnceValue(func() *binlog.Server { return reviewedServer(ctx, cfg, f) })
-		return lostCheckpoint(ctx, cfg, server, c.GTIDSet)
+		return lostCheckpoint(ctx, cfg, f.Process, server, c.GTIDSet)
 	}
 
 	server := reviewedServer(ctx, cfg, f)
@@ -73,9 +73,9 @@ func reviewedServer(ctx context.Context, cfg *config.Config, f setup.RunOptions)
 }
 
 // lostCheckpoint returns the problem of a first start at a position after which Kafka has rows already, or nil.
-// Empty topics need no call of server, which saves a connection.
+// process is setup.RunOptions.Process. Empty topics need no call of server, which saves a connection.
 func lostCheckpoint(
-	ctx context.Context, cfg *config.Config, server func() *binlog.Server, start *gtid.Set,
+	ctx context.Context, cfg, process *config.Config, server func() *binlog.Server, start *gtid.Set,
 ) *problem.Problem {
 	snapshot := cfg.Source.Start == config.StartSnapshot
 	var records []lastRecord // one of each topic
@@ -109,6 +109,9 @@ func lostCheckpoint(
 	}
 	if own != nil {
 		evidence = fmt.Sprintf("topic %s has the row at %s", own.topic, quote.Terminal(own.position))
+		if former := formerSource(ctx, cfg, process, own.time); former != "" {
+			return movedRule(cfg, former, own, evidence)
+		}
 	}
 
 	repeated := "the rows since source.start"

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/testkit/checklist"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
@@ -110,14 +111,20 @@ func TestARuleMovesToANewSourceDuringItsSnapshot(t *testing.T) {
 		t.Error("check advises a repair of the rows that a snapshot will publish")
 	}
 
+	added := time.Now()
 	reload(t, s.relay, s.options.Config, true)
-	waitStatus(t, s.relay, "the snapshot has begun", func(st relay.Status) bool { return st.Snapshot != nil })
+	waitStatus(t, s.relay, "the snapshot has published a row", func(st relay.Status) bool {
+		return st.Snapshot != nil && st.LastAckedAt.After(added)
+	})
 	commandSays(t, s.relay, 0, "paused", "pause")
 	if !checkpointOf(t, s.relay).Snapshot.Reading() {
 		t.Fatal("the snapshot has ended too soon")
 	}
 
 	s.configure("", s.entries())
+	if s.warns("lost checkpoint") {
+		t.Error("check takes the records of the old source for a sign of a lost checkpoint")
+	}
 	r := start(t, s.Site, s.options)
 	waitOverview(t, r, "one source stands by, and the other has taken its snapshot", func(v relay.Overview) bool {
 		old, added := v.Sources[0], v.Sources[1]
@@ -138,6 +145,29 @@ func TestARuleMovesToANewSourceDuringItsSnapshot(t *testing.T) {
 	if len(keys) != rows+1 {
 		t.Errorf("Kafka has %d of %d rows", len(keys), rows+1)
 	}
+}
+
+//tier:slow
+func TestARuleThatMovesAfterItsSnapshotReportsDuplicates(t *testing.T) {
+	t.Parallel()
+	s := newGrowingSite(t, 1000)
+	s.addRule("snapshot")
+	stop(t, s.relay)
+	s.publish()
+	s.exec(agedInsert(1, agedPayload))
+	written := time.Now()
+	waitStatus(t, s.relay, "the new row is audited", func(st relay.Status) bool {
+		return st.Audit != nil && st.Audit.Through.After(written)
+	})
+	stop(t, s.relay)
+
+	s.configure("", s.entries())
+	r := start(t, s.Site, s.options)
+	waitOverview(t, r, "the new source names the former one", func(v relay.Overview) bool {
+		problems := v.Sources[1].Problems
+		return len(problems) == 1 && problems[0].Code == problem.CheckpointLost &&
+			strings.Contains(problems[0].What, "a rule has moved to this new source from the relay "+s.Name+" (")
+	})
 }
 
 // The steps are those of docs/run/sources.md.
