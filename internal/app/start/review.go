@@ -73,7 +73,8 @@ func reviewedServer(ctx context.Context, cfg *config.Config, f setup.RunOptions)
 }
 
 // lostCheckpoint returns the problem of a first start at a position after which Kafka has rows already, or nil.
-// process is setup.RunOptions.Process. Empty topics need no call of server, which saves a connection.
+// process is the configuration of all sources, and may be nil. Empty topics need no call of server, which saves a
+// connection.
 func lostCheckpoint(
 	ctx context.Context, cfg, process *config.Config, server func() *binlog.Server, start *gtid.Set,
 ) *problem.Problem {

@@ -48,8 +48,9 @@ func hadRuleSince(h *rulehistory.History, tables []string, since time.Time) bool
 	})
 }
 
-// movedRule returns the problem of a first start that repeats a record of the relay former. evidence describes that
-// record. Moving a rule during its snapshot is the documented way to start the snapshot again, so it is no problem.
+// movedRule returns the problem of a first start that repeats a record which another source has published. former is
+// the name of that source's relay, and evidence describes the record. movedRule returns nil if a snapshot only repeats
+// a snapshot, because the manual tells operators to expect those duplicates when they move a rule.
 func movedRule(cfg *config.Config, former string, repeated *lastRecord, evidence string) *problem.Problem {
 	if cfg.Source.Start == config.StartSnapshot && strings.HasPrefix(repeated.position, snapshot.PositionPrefix) {
 		return nil
