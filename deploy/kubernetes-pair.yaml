@@ -56,7 +56,7 @@ spec:
                   matchLabels: {app.kubernetes.io/name: outbox-relay, app.kubernetes.io/instance: orders}
       containers:
         - name: relay
-          image: outbox-relay:0.10.0   # from "make image" or the Dockerfile
+          image: outbox-relay:0.11.0   # from "make image" or the Dockerfile
           # Without --no-standby: the second one waits, and does not exit.
           args: [run, --config, /etc/outbox-relay/outbox-relay.yaml]
           ports: [{name: http, containerPort: 9733}]

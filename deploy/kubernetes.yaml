@@ -49,7 +49,7 @@ spec:
       securityContext: {runAsNonRoot: true, runAsUser: 65532, fsGroup: 65532, seccompProfile: {type: RuntimeDefault}}
       containers:
         - name: relay
-          image: outbox-relay:0.10.0   # from "make image" or the Dockerfile
+          image: outbox-relay:0.11.0   # from "make image" or the Dockerfile
           args: [run, --config, /etc/outbox-relay/outbox-relay.yaml]
           ports: [{name: http, containerPort: 9733}]
           # Alive as long as the process answers: a halt waits for a person and must not be restarted away.

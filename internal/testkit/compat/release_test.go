@@ -39,9 +39,12 @@ var (
 	// eighth stores no size limits in permits, no trail of skipped ids, and no discarded events or resolved saga steps.
 	eighth = &build{name: "c2c863f"}
 	// ninth does not store that a participant has also acted on a saga step that was resolved by hand.
-	ninth   = &build{name: "dc60254"}
-	tenth   = &build{name: "3e36b524"}
-	history = []*build{first, second, third, fourth, fifth, sixth, seventh, eighth, ninth, tenth}
+	ninth = &build{name: "dc60254"}
+	// tenth does not store the codes of the open problems.
+	tenth    = &build{name: "3e36b524"}
+	eleventh = &build{name: "445f7600"}
+
+	history = []*build{first, second, third, fourth, fifth, sixth, seventh, eighth, ninth, tenth, eleventh}
 	latest  = history[len(history)-1]
 	current = &build{name: "current", dir: "../../.."}
 

@@ -10,7 +10,7 @@ import (
 )
 
 // LatestRelease is the commit of the newest release.
-const LatestRelease = "3e36b524"
+const LatestRelease = "445f7600"
 
 // ReleaseSource returns a folder with the files of a commit. It is in the cache, so callers must not change it. The
 // first call needs a working directory in a clone with that commit.
