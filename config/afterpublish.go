@@ -16,21 +16,21 @@ const (
 // AfterPublish says what happens to a table's rows once Kafka has them.
 type AfterPublish struct {
 	// Action is none, mark or delete. Empty means none, or mark when polling.
-	Action string `yaml:"action,omitempty" oneof:"none mark delete"`
+	Action string `json:"Action" yaml:"action,omitempty" oneof:"none mark delete"`
 	// Retention is how long a published row stays, such as 24h. 0 means for ever under mark, and not at all under delete.
-	Retention time.Duration `yaml:"retention,omitempty"`
+	Retention time.Duration `json:"Retention" yaml:"retention,omitempty"`
 	// Archive receives each row that is deleted. {schema} and {table} stand for the parts of the outbox table's name.
-	Archive TableName `yaml:"archive,omitempty"`
+	Archive TableName `json:"Archive" yaml:"archive,omitempty"`
 	// ArchiveRetention is the age, counted from its published_at, at which a row leaves the archive; 0 means never.
-	ArchiveRetention time.Duration `yaml:"archive_retention,omitempty"`
+	ArchiveRetention time.Duration `json:"ArchiveRetention" yaml:"archive_retention,omitempty"`
 	// RetentionRate is the most rows per second that retention deletes from the table or its archive; 0 means no limit.
-	RetentionRate int `yaml:"retention_rate,omitempty"`
+	RetentionRate int `json:"RetentionRate" yaml:"retention_rate,omitempty"`
 	// Columns name the columns that record the outcome.
-	Columns MarkColumns `yaml:"columns,omitempty"`
+	Columns MarkColumns `json:"Columns" yaml:"columns,omitempty"`
 	// Values are those of the status column.
-	Values StatusValues `yaml:"values,omitempty"`
+	Values StatusValues `json:"Values" yaml:"values,omitempty"`
 	// MinimalRowImage logs the relay's writes with binlog_row_image=MINIMAL, which needs a privilege.
-	MinimalRowImage bool `yaml:"minimal_row_image,omitempty"`
+	MinimalRowImage bool `json:"MinimalRowImage" yaml:"minimal_row_image,omitempty"`
 }
 
 // delay returns how long the action delete waits after a row's commit.
@@ -45,23 +45,23 @@ func (a *AfterPublish) delay() time.Duration {
 // key, if the table has it. "none" leaves that column alone.
 type MarkColumns struct {
 	// Status holds one of the StatusValues.
-	Status string `yaml:"status,omitempty"`
+	Status string `json:"Status" yaml:"status,omitempty"`
 	// PublishedAt is a DATETIME or TIMESTAMP: when the row was marked as published.
-	PublishedAt string `yaml:"published_at,omitempty"`
+	PublishedAt string `json:"PublishedAt" yaml:"published_at,omitempty"`
 	// Attempts is an integer that counts the row's failures.
-	Attempts string `yaml:"attempts,omitempty"`
+	Attempts string `json:"Attempts" yaml:"attempts,omitempty"`
 	// LastError is a text that says why the row failed.
-	LastError string `yaml:"last_error,omitempty"`
+	LastError string `json:"LastError" yaml:"last_error,omitempty"`
 }
 
 // StatusValues are the values of a status column.
 type StatusValues struct {
 	// Pending is the status of a new row; empty means PENDING.
-	Pending string `yaml:"pending,omitempty"`
+	Pending string `json:"Pending" yaml:"pending,omitempty"`
 	// Published is the status of a row that Kafka has; empty means PUBLISHED.
-	Published string `yaml:"published,omitempty"`
+	Published string `json:"Published" yaml:"published,omitempty"`
 	// Failed is the status of a skipped or dead-lettered row; empty means FAILED, and "none" keeps the status.
-	Failed string `yaml:"failed,omitempty"`
+	Failed string `json:"Failed" yaml:"failed,omitempty"`
 }
 
 // afterPublish checks each table's after_publish and copies it from the table's first rule to its others.

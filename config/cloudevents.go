@@ -10,18 +10,18 @@ import (
 type CloudEvents struct {
 	// Mode is binary, with attributes in headers, or structured, with all of
 	// the event in the value.
-	Mode string `yaml:"mode" oneof:"binary structured"`
-	ID   string `yaml:"id"`
+	Mode string `json:"Mode" yaml:"mode" oneof:"binary structured"`
+	ID   string `json:"ID" yaml:"id"`
 	// Source is the relay's name and the table where it is not given; empty then
 	// for a pattern, with the relay's name in SourcePrefix.
-	Source string `yaml:"source"`
-	Type   string `yaml:"type"`
+	Source string `json:"Source" yaml:"source"`
+	Type   string `json:"Type" yaml:"type"`
 	// Subject and DataSchema are left out where they are empty.
-	Subject         string `yaml:"subject"`
-	DataSchema      string `yaml:"data_schema"`
-	DataContentType string `yaml:"data_content_type"`
+	Subject         string `json:"Subject" yaml:"subject"`
+	DataSchema      string `json:"DataSchema" yaml:"data_schema"`
+	DataContentType string `json:"DataContentType" yaml:"data_content_type"`
 	// Extensions are further attributes.
-	Extensions []Header `yaml:"extensions"`
+	Extensions []Header `json:"Extensions" yaml:"extensions"`
 }
 
 // defaultCloudEvents is the section before its keys are read.

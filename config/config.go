@@ -139,75 +139,78 @@ type Source struct {
 
 // Table is one rule for the rows of one table. Several rules may name the same
 // table; the first whose When matches is used.
+//
+// A checkpoint stores the rules under the JSON names of this type and of the types in it, so those names must not
+// change. A new field must be left out of the JSON while it is not set, or an upgrade looks like a change of rules.
 type Table struct {
-	Table TableName `yaml:"table"`
+	Table TableName `json:"Table" yaml:"table"`
 	// Preset is outbox, debezium, cloudevents or none.
-	Preset string `yaml:"preset" oneof:"outbox debezium cloudevents none"`
+	Preset string `json:"Preset" yaml:"preset" oneof:"outbox debezium cloudevents none"`
 	// Debezium are the options of the preset of that name, zero with another.
-	Debezium Debezium `yaml:"debezium,omitempty"`
+	Debezium Debezium `json:"Debezium" yaml:"debezium,omitempty"`
 	// CloudEvents are the options of the preset of that name, zero with another.
-	CloudEvents CloudEvents `yaml:"cloudevents,omitempty"`
+	CloudEvents CloudEvents `json:"CloudEvents" yaml:"cloudevents,omitempty"`
 	// Topic, Key and Value are templates; empty means the preset's.
-	Topic   string   `yaml:"topic"`
-	Key     string   `yaml:"key"`
-	Value   string   `yaml:"value"`
-	Headers []Header `yaml:"headers"`
+	Topic   string   `json:"Topic" yaml:"topic"`
+	Key     string   `json:"Key" yaml:"key"`
+	Value   string   `json:"Value" yaml:"value"`
+	Headers []Header `json:"Headers" yaml:"headers"`
 	// Timestamp names a column; empty means the commit time.
-	Timestamp string `yaml:"timestamp"`
+	Timestamp string `json:"Timestamp" yaml:"timestamp"`
 	// TimeZone is the IANA zone in which a DATETIME Timestamp is read;
 	// empty means not given.
-	TimeZone string `yaml:"time_zone"`
+	TimeZone string `json:"TimeZone" yaml:"time_zone"`
 	// Partition names a column; empty means kafka.partitioner decides.
-	Partition string `yaml:"partition"`
+	Partition string `json:"Partition" yaml:"partition"`
 	// When maps a column to the values of which it must have one. Empty
 	// matches every row.
-	When map[string][]string `yaml:"when"`
+	When map[string][]string `json:"When" yaml:"when"`
 	// WhenNot maps a column to the values that it must not have.
-	WhenNot map[string][]string `yaml:"when_not,omitempty"`
+	WhenNot map[string][]string `json:"WhenNot" yaml:"when_not,omitempty"`
 	// Columns maps the preset's column names to the table's.
-	Columns map[string]string `yaml:"columns,omitempty"`
+	Columns map[string]string `json:"Columns" yaml:"columns,omitempty"`
 	// PartitionKey is a template whose hash chooses the partition; empty means the key.
-	PartitionKey string `yaml:"partition_key,omitempty"`
+	PartitionKey string `json:"PartitionKey" yaml:"partition_key,omitempty"`
 	// Schema frames the value for a Schema Registry.
-	Schema ValueSchema `yaml:"schema,omitempty"`
+	Schema ValueSchema `json:"Schema" yaml:"schema,omitempty"`
 	// Otherwise is poison or ignore, for rows that no rule of the table
 	// matches; equal in all rules of one table.
-	Otherwise string `yaml:"otherwise" oneof:"poison ignore"`
+	Otherwise string `json:"Otherwise" yaml:"otherwise" oneof:"poison ignore"`
 	// Tombstone makes a NULL payload a null value instead of poison.
-	Tombstone bool `yaml:"tombstone"`
+	Tombstone bool `json:"Tombstone" yaml:"tombstone"`
 	// NullKey is poison or allow.
-	NullKey string `yaml:"null_key" oneof:"poison allow"`
+	NullKey string `json:"NullKey" yaml:"null_key" oneof:"poison allow"`
 	// OnUpdate is warn or ignore, for an event that the binlog shows as an UPDATE. Empty means warn.
-	OnUpdate string `yaml:"on_update,omitempty" oneof:"warn ignore"`
+	OnUpdate string `json:"OnUpdate" yaml:"on_update,omitempty" oneof:"warn ignore"`
 	// From is latest, snapshot or, if not given, empty.
-	From string `yaml:"from" oneof:"latest snapshot"`
+	From string `json:"From" yaml:"from" oneof:"latest snapshot"`
 	// Snapshot says how the rows that exist are read; equal in all rules of one table.
-	Snapshot Snapshot `yaml:"snapshot"`
+	Snapshot Snapshot `json:"Snapshot" yaml:"snapshot"`
 	// Poll names the columns that polling uses; equal in all rules of one table.
-	Poll TablePolling `yaml:"poll,omitempty"`
+	Poll TablePolling `json:"Poll" yaml:"poll,omitempty"`
 	// AfterPublish says what happens to published rows; equal in all rules of one table.
-	AfterPublish AfterPublish `yaml:"after_publish,omitempty"`
+	AfterPublish AfterPublish `json:"AfterPublish" yaml:"after_publish,omitempty"`
 	// Poison is the effective policy: what the rule says, else Config.Poison.
-	Poison Poison `yaml:"poison"`
+	Poison Poison `json:"Poison" yaml:"poison"`
 }
 
 // Snapshot says how the rows that exist in a table are read.
 type Snapshot struct {
 	// Where is a condition in SQL that a row has to meet; empty for all.
-	Where string `yaml:"where"`
+	Where string `json:"Where" yaml:"where"`
 	// OrderBy names the column in whose order rows are published; empty for
 	// that of the primary key.
-	OrderBy string `yaml:"order_by"`
+	OrderBy string `json:"OrderBy" yaml:"order_by"`
 	// Chunk is how many rows one statement reads at most.
-	Chunk int `yaml:"chunk"`
+	Chunk int `json:"Chunk" yaml:"chunk"`
 }
 
 // Header is one configured record header.
 type Header struct {
 	// Name is the header's key; "*" spreads a JSON object.
-	Name string `yaml:"name"`
+	Name string `json:"Name" yaml:"name"`
 	// Value is a template.
-	Value string `yaml:"value"`
+	Value string `json:"Value" yaml:"value"`
 }
 
 // Kafka is the cluster to publish to and how.
@@ -284,11 +287,11 @@ type Checkpoint struct {
 // Poison is the policy for a row that can never be published.
 type Poison struct {
 	// Policy is halt, dead_letter or skip.
-	Policy string `yaml:"policy" oneof:"halt dead_letter skip"`
+	Policy string `json:"Policy" yaml:"policy" oneof:"halt dead_letter skip"`
 	// Topic receives dead letters.
-	Topic string `yaml:"topic"`
+	Topic string `json:"Topic" yaml:"topic"`
 	// ParkKeys sends later rows of a dead-lettered key after it.
-	ParkKeys bool `yaml:"park_keys"`
+	ParkKeys bool `json:"ParkKeys" yaml:"park_keys"`
 }
 
 // Limits bound memory, disk and metric labels.

@@ -5,40 +5,40 @@ package config
 // file. Their defaults are Debezium's.
 type Debezium struct {
 	// ID, Key and Payload name columns.
-	ID      string `yaml:"id"`
-	Key     string `yaml:"key"`
-	Payload string `yaml:"payload"`
+	ID      string `json:"ID" yaml:"id"`
+	Key     string `json:"Key" yaml:"key"`
+	Payload string `json:"Payload" yaml:"payload"`
 	// Timestamp names a DATETIME column; empty means the commit time.
-	Timestamp string `yaml:"timestamp"`
+	Timestamp string `json:"Timestamp" yaml:"timestamp"`
 	// Route names the column that makes the topic by TopicRegex, a Java
 	// pattern, and TopicReplacement.
-	Route            string `yaml:"route"`
-	TopicRegex       string `yaml:"topic_regex"`
-	TopicReplacement string `yaml:"topic_replacement"`
+	Route            string `json:"Route" yaml:"route"`
+	TopicRegex       string `json:"TopicRegex" yaml:"topic_regex"`
+	TopicReplacement string `json:"TopicReplacement" yaml:"topic_replacement"`
 	// Additional are column:placement[:alias] with placement header, envelope
 	// or partition.
-	Additional        []string `yaml:"additional"`
-	AdditionalMissing string   `yaml:"additional_missing" oneof:"error ignore"`
-	ExpandJSON        bool     `yaml:"expand_json"`
-	JSONNull          string   `yaml:"json_null" oneof:"ignore optional_bytes"`
-	TombstoneOnEmpty  bool     `yaml:"tombstone_on_empty"`
-	KeyConverter      string   `yaml:"key_converter" oneof:"string json json-with-schema"`
-	ValueConverter    string   `yaml:"value_converter" oneof:"string json json-with-schema binary"`
-	HeaderConverter   string   `yaml:"header_converter" oneof:"simple string json json-with-schema"`
-	ContextHeaders    bool     `yaml:"context_headers"`
+	Additional        []string `json:"Additional" yaml:"additional"`
+	AdditionalMissing string   `json:"AdditionalMissing" yaml:"additional_missing" oneof:"error ignore"`
+	ExpandJSON        bool     `json:"ExpandJSON" yaml:"expand_json"`
+	JSONNull          string   `json:"JSONNull" yaml:"json_null" oneof:"ignore optional_bytes"`
+	TombstoneOnEmpty  bool     `json:"TombstoneOnEmpty" yaml:"tombstone_on_empty"`
+	KeyConverter      string   `json:"KeyConverter" yaml:"key_converter" oneof:"string json json-with-schema"`
+	ValueConverter    string   `json:"ValueConverter" yaml:"value_converter" oneof:"string json json-with-schema binary"`
+	HeaderConverter   string   `json:"HeaderConverter" yaml:"header_converter" oneof:"simple string json json-with-schema"`
+	ContextHeaders    bool     `json:"ContextHeaders" yaml:"context_headers"`
 	// TopicPrefix is the connector's topic.prefix; Config.Name where it is not
 	// given.
-	TopicPrefix    string `yaml:"topic_prefix"`
-	Binary         string `yaml:"binary" oneof:"bytes base64 base64-url-safe hex"`
-	BigintUnsigned string `yaml:"bigint_unsigned" oneof:"long precise"`
-	JSONText       string `yaml:"json_text" oneof:"debezium mysql"`
-	PositionHeader bool   `yaml:"position_header"`
+	TopicPrefix    string `json:"TopicPrefix" yaml:"topic_prefix"`
+	Binary         string `json:"Binary" yaml:"binary" oneof:"bytes base64 base64-url-safe hex"`
+	BigintUnsigned string `json:"BigintUnsigned" yaml:"bigint_unsigned" oneof:"long precise"`
+	JSONText       string `json:"JSONText" yaml:"json_text" oneof:"debezium mysql"`
+	PositionHeader bool   `json:"PositionHeader" yaml:"position_header"`
 	// TimePrecision and DecimalHandling are the connector's time.precision.mode and decimal.handling.mode. Unless they
 	// are empty or its defaults, a rule cannot publish a column that they would change.
-	TimePrecision   string `json:",omitempty" yaml:"time_precision,omitempty"`
-	DecimalHandling string `json:",omitempty" yaml:"decimal_handling,omitempty"`
+	TimePrecision   string `json:"TimePrecision,omitempty" yaml:"time_precision,omitempty"`
+	DecimalHandling string `json:"DecimalHandling,omitempty" yaml:"decimal_handling,omitempty"`
 	// TraceColumn names the column whose trace context becomes headers; empty means none.
-	TraceColumn string `json:",omitempty" yaml:"trace_column,omitempty"`
+	TraceColumn string `json:"TraceColumn,omitempty" yaml:"trace_column,omitempty"`
 }
 
 // defaultTable is a rule before its keys are read.

@@ -44,18 +44,18 @@ type Polling struct {
 // called like the key, if the table has it; "none" means no column.
 type TablePolling struct {
 	// AvailableAt holds the time before which a row is not published.
-	AvailableAt string `yaml:"available_at"`
+	AvailableAt string `json:"AvailableAt" yaml:"available_at"`
 	// CreatedAt holds the time from which a row's age is counted.
-	CreatedAt string `yaml:"created_at"`
+	CreatedAt string `json:"CreatedAt" yaml:"created_at"`
 	// LockedBy and LockedUntil hold the owner and the end of a claim.
-	LockedBy    string `yaml:"locked_by"`
-	LockedUntil string `yaml:"locked_until"`
+	LockedBy    string `json:"LockedBy" yaml:"locked_by"`
+	LockedUntil string `json:"LockedUntil" yaml:"locked_until"`
 	// Processing is the status of a claimed row; empty means PROCESSING.
-	Processing string `yaml:"processing"`
+	Processing string `json:"Processing" yaml:"processing"`
 	// OrderBy names the column in whose order rows are published; empty means the primary key.
-	OrderBy string `yaml:"order_by"`
+	OrderBy string `json:"OrderBy" yaml:"order_by"`
 	// TimeZone is the IANA zone of the table's DATETIME values; empty means the server's.
-	TimeZone string `yaml:"time_zone"`
+	TimeZone string `json:"TimeZone" yaml:"time_zone"`
 }
 
 func (c *Config) polls() bool {

@@ -26,13 +26,13 @@ type SchemaRegistry struct {
 // ValueSchema says how a rule's values are framed for a Schema Registry.
 type ValueSchema struct {
 	// Format is avro or json-schema for a JSON value, avro-binary or protobuf for encoded bytes, or empty for none.
-	Format string `yaml:"format" oneof:"avro json-schema avro-binary protobuf"`
+	Format string `json:"Format" yaml:"format" oneof:"avro json-schema avro-binary protobuf"`
 	// Subject is a template; empty means {@topic}-value.
-	Subject string `yaml:"subject"`
+	Subject string `json:"Subject" yaml:"subject"`
 	// Version is a number, or latest (also if empty).
-	Version string `yaml:"version"`
+	Version string `json:"Version" yaml:"version"`
 	// Message names the Protobuf message; empty means the first of the schema.
-	Message string `yaml:"message"`
+	Message string `json:"Message" yaml:"message"`
 }
 
 // schemaRegistry checks the registry and the rules that use it.

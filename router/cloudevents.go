@@ -17,21 +17,21 @@ import (
 type CloudEvents struct {
 	// Mode is binary (the default) or structured. In binary mode the attributes are headers and the data is the value. In
 	// structured mode the value is a JSON object that holds both.
-	Mode string
+	Mode string `json:"Mode"`
 	// ID, Source and Type are required by the specification. A NULL or empty one is poison.
-	ID     string
-	Source string
-	Type   string
+	ID     string `json:"ID"`
+	Source string `json:"Source"`
+	Type   string `json:"Type"`
 	// SourcePrefix followed by the table's name is the source if Source is empty.
-	SourcePrefix string
+	SourcePrefix string `json:"SourcePrefix"`
 	// Subject and DataSchema are omitted if they are unset, or NULL or empty in a row.
-	Subject    string
-	DataSchema string
+	Subject    string `json:"Subject"`
+	DataSchema string `json:"DataSchema"`
 	// DataContentType is the media type of the data; empty omits it. A structured event embeds data of a JSON type
 	// unchanged.
-	DataContentType string
+	DataContentType string `json:"DataContentType"`
 	// Extensions are additional attributes, omitted if NULL or empty. Names consist of a-z and 0-9.
-	Extensions []HeaderRule
+	Extensions []HeaderRule `json:"Extensions"`
 }
 
 // defaultCloudEvents returns the options of a rule that sets none.

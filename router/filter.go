@@ -10,10 +10,10 @@ import (
 	"strconv"
 	"strings"
 	"time"
-	"unicode"
 	"unicode/utf8"
 
 	"outbox-relay/internal/mysql/jsonpath"
+	"outbox-relay/internal/support/stable"
 )
 
 const maxFilters = 16
@@ -163,9 +163,9 @@ func (f *filter) appendText(dst, raw []byte) ([]byte, error) {
 	case !utf8.Valid(raw):
 		return dst, fmt.Errorf("filter %s needs UTF-8 text; apply base64 or hex first", f.text)
 	case f.kind == filterLower:
-		return appendMapped(dst, raw, unicode.ToLower), nil
+		return appendMapped(dst, raw, stable.ToLower), nil
 	case f.kind == filterUpper:
-		return appendMapped(dst, raw, unicode.ToUpper), nil
+		return appendMapped(dst, raw, stable.ToUpper), nil
 	}
 	return jsonpath.AppendQuoted(dst, raw), nil
 }

@@ -16,6 +16,7 @@ import (
 	"outbox-relay/internal/readback/audit"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
+	"outbox-relay/internal/support/stable"
 	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/internal/wiring"
@@ -62,15 +63,12 @@ func wireAudit(o *relay.Options, cfg *config.Config, flags setup.RunOptions) {
 // auditFingerprints identifies the rules of each table or pattern.
 func auditFingerprints(cfg *config.Config) map[string]audit.Fingerprint {
 	sum := func(before string, parts ...any) string {
-		text, _ := json.Marshal(append(parts, before)) // they are plain values
-		return fmt.Sprintf("%.6x", sha256.Sum256(text))
+		return fmt.Sprintf("%.6x", sha256.Sum256(stable.JSON(append(parts, before))))
 	}
 	all := map[string]audit.Fingerprint{}
 	for i, r := range setup.Rules(cfg) {
 		t := &cfg.Tables[i]
-		if r.Debezium != nil {
-			r.Debezium.RunID = ""
-		}
+		r = r.WithoutRunID()
 		route := r
 		route.Value = ""
 		route.Timestamp = ""

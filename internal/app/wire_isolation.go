@@ -2,12 +2,12 @@ package app
 
 import (
 	"crypto/sha256"
-	"encoding/json"
 	"fmt"
 
 	"outbox-relay/config"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/kafka/hold"
+	"outbox-relay/internal/support/stable"
 	"outbox-relay/relay"
 	"outbox-relay/router"
 )
@@ -36,14 +36,12 @@ func isolationOptions(cfg *config.Config) *relay.Isolation {
 // failure is remembered. A checkpoint's account of a stall is valid only under the same fingerprint.
 func routingFingerprint(cfg *config.Config) string {
 	o := setup.Routes(cfg)
-	for _, rule := range o.Rules {
-		if rule.Debezium != nil {
-			rule.Debezium.RunID = ""
-		}
+	for i, rule := range o.Rules {
+		o.Rules[i] = rule.WithoutRunID()
 	}
-	b, _ := json.Marshal([]any{
+	text := stable.JSON([]any{
 		o.Rules, o.Reserved, int64(cfg.Limits.Row), setup.WritesRows(setup.MarkRules(cfg)),
 		cfg.Kafka.Delivery, cfg.Kafka.Partitioner,
 	})
-	return fmt.Sprintf("%.16x", sha256.Sum256(b))
+	return fmt.Sprintf("%.16x", sha256.Sum256(text))
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 
+	"outbox-relay/internal/support/stable"
 	"outbox-relay/relay/kafka"
 )
 
@@ -23,10 +24,10 @@ type digest uint64
 
 func digestOf(message kafka.Letter) digest {
 	rec := message.Record
-	text := fmt.Appendf(nil, "%d %d %d %q %s",
-		message.Partition, message.Offset, message.Time.UnixMilli(), rec.Key, HashOf(rec.Value))
+	text := fmt.Appendf(nil, "%d %d %d %s %s",
+		message.Partition, message.Offset, message.Time.UnixMilli(), stable.Quote(rec.Key), HashOf(rec.Value))
 	for _, h := range rec.Headers {
-		text = fmt.Appendf(text, " %q %q", h.Key, h.Value)
+		text = fmt.Appendf(text, " %s %s", stable.Quote(h.Key), stable.Quote(h.Value))
 	}
 
 	sum := sha256.Sum256(text)

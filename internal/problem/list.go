@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"outbox-relay/internal/support/quote"
+	"outbox-relay/internal/support/stable"
 )
 
 // One fault usually makes several parts of the relay report a problem. For example, when Kafka is down, the publisher
@@ -268,7 +269,7 @@ func assignIDs(relay string, list []Problem) {
 			continue
 		}
 
-		key := fmt.Sprintf("%q %q %q %q %q", relay, p.Code, p.Reason, p.Topic, p.Subject)
+		key := stable.QuoteAll(relay, string(p.Code), p.Reason, p.Topic, p.Subject)
 		sum := sha256.Sum256(fmt.Append(nil, key, seen[key]))
 		p.ID = fmt.Sprintf("%x", sum[:4])
 		seen[key]++

@@ -14,6 +14,8 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+
+	"outbox-relay/internal/support/stable"
 )
 
 // fingerprint identifies a request. It has two parts, so that older releases and other languages, which know only the
@@ -40,7 +42,7 @@ func fingerprintOf(r *http.Request, body []byte) (fingerprint, error) {
 	if original, err := url.ParseRequestURI(r.RequestURI); err == nil {
 		target = original
 	}
-	fmt.Fprintf(sent, "%q %q", site(cmp.Or(r.Host, r.URL.Host)), target.RequestURI())
+	fmt.Fprint(sent, stable.QuoteAll(site(cmp.Or(r.Host, r.URL.Host)), target.RequestURI()))
 	var err error
 	switch {
 	case len(body) > 0:
@@ -56,7 +58,7 @@ func fingerprintOf(r *http.Request, body []byte) (fingerprint, error) {
 
 // site returns the name in a Host header. Ports and IP addresses are left out: a retry may go to another replica.
 func site(host string) string {
-	name := strings.ToLower((&url.URL{Host: host}).Hostname())
+	name := strings.Map(stable.ToLower, (&url.URL{Host: host}).Hostname())
 	if _, err := netip.ParseAddr(name); err == nil {
 		return ""
 	}
@@ -64,10 +66,10 @@ func site(host string) string {
 }
 
 func writeMultipart(w io.Writer, form *multipart.Form) error {
-	fmt.Fprintf(w, "%q", url.Values(form.Value).Encode())
+	fmt.Fprint(w, stable.Quote(url.Values(form.Value).Encode()))
 	for _, field := range slices.Sorted(maps.Keys(form.File)) {
 		for _, part := range form.File[field] {
-			fmt.Fprintf(w, "%q %q %d ", field, part.Filename, part.Size)
+			fmt.Fprintf(w, "%s %d ", stable.QuoteAll(field, part.Filename), part.Size)
 			file, err := part.Open()
 			if err != nil {
 				return err

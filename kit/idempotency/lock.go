@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"time"
 
+	"outbox-relay/internal/support/stable"
 	"outbox-relay/kit/internal/txn"
 )
 
@@ -18,15 +19,20 @@ type keyLock struct {
 	held bool
 }
 
+// lockName returns an SQL expression for the name of a key's lock. Lock names are server-wide and have at most 64
+// characters.
+func lockName(scope, key string) string {
+	digest := sha256.Sum256([]byte(stable.Quote(scope) + stable.Quote(key)))
+	return fmt.Sprintf("CONCAT('idempotency:', CRC32(DATABASE()), ':%x')", digest[:20])
+}
+
 // tryLock takes a connection and, without waiting, the key's lock. Call release whether or not the lock is held.
 func (m *Middleware) tryLock(ctx context.Context, req *request) (*keyLock, error) {
 	conn, err := m.config.DB.Conn(ctx)
 	if err != nil {
 		return nil, err
 	}
-	// Lock names are server-wide and have at most 64 characters.
-	digest := sha256.Sum256(fmt.Appendf(nil, "%q%q", req.scope, req.key))
-	lock := &keyLock{conn: conn, name: fmt.Sprintf("CONCAT('idempotency:', CRC32(DATABASE()), ':%x')", digest[:20])}
+	lock := &keyLock{conn: conn, name: lockName(req.scope, req.key)}
 	// A host that loses power closes no connection, and by default MySQL would keep its lock for hours.
 	// Nor does MySQL notice a closed connection while a statement waits for a row lock.
 	// With autocommit off, the stored response would be read from an old snapshot.

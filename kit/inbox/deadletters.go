@@ -12,6 +12,7 @@ import (
 
 	"github.com/IBM/sarama"
 
+	"outbox-relay/internal/support/stable"
 	"outbox-relay/kit/internal/txn"
 )
 
@@ -98,7 +99,7 @@ func (c *Consumer) ListDeadLetters(ctx context.Context) iter.Seq2[DeadLetter, er
 // digest is the same for every delivery of an event. It is hexadecimal.
 func digest(m *Message) string {
 	hash := sha256.New()
-	fmt.Fprintf(hash, "%q %q %x %x", m.Source, m.ID, m.Key, m.Value)
+	fmt.Fprintf(hash, "%s %x %x", stable.QuoteAll(m.Source, m.ID), m.Key, m.Value)
 	if m.ID == "" {
 		fmt.Fprintf(hash, " %s %d %d %d", m.Topic, m.Partition, m.Offset, m.Timestamp.UnixMilli())
 	}

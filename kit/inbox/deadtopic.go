@@ -11,6 +11,7 @@ import (
 
 	"github.com/IBM/sarama"
 
+	"outbox-relay/internal/support/stable"
 	"outbox-relay/kit/internal/delay"
 	"outbox-relay/kit/internal/txn"
 )
@@ -172,15 +173,19 @@ func (c *Consumer) awaitTurn(ctx context.Context) (end func(), err error) {
 	}
 }
 
+func (c *Consumer) lockName() string {
+	digest := sha256.Sum256([]byte(stable.Quote(c.config.Name) + stable.Quote(c.config.DeadLetterTopic)))
+	return fmt.Sprintf("inbox:%x", digest[:20])
+}
+
 // namedLock returns a connection that holds the lock of this consumer's dead-letter topic.
 func (c *Consumer) namedLock(ctx context.Context) (*sql.Conn, error) {
 	conn, err := c.config.DB.Conn(ctx)
 	if err != nil {
 		return nil, err
 	}
-	name := sha256.Sum256(fmt.Appendf(nil, "%q%q", c.config.Name, c.config.DeadLetterTopic))
 	for held := false; !held; {
-		err := conn.QueryRowContext(ctx, fmt.Sprintf("SELECT GET_LOCK('inbox:%x', 0)", name[:20])).Scan(&held)
+		err := conn.QueryRowContext(ctx, "SELECT GET_LOCK('"+c.lockName()+"', 0)").Scan(&held)
 		if err == nil && !held {
 			err = delay.Sleep(ctx, lockPoll)
 		}

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"slices"
 
+	"outbox-relay/internal/support/stable"
 	"outbox-relay/kit/internal/sagawire"
 	"outbox-relay/kit/internal/sqlutil"
 	"outbox-relay/kit/internal/txn"
@@ -73,8 +74,8 @@ func (d discard) corrected() bool { return d.at != "" && !d.same }
 // out the headers and a CloudEvent's envelope, which can differ in a replay.
 func (c *Consumer) discardMark(m *Message) (mark, allMarks string) {
 	eventType, payload := sagawire.Open(m.Header("content-type"), m.Type, m.Value)
-	prefix := fmt.Sprintf("discarded %x ", sha256.Sum256(fmt.Appendf(nil, "%q%q", m.Source, m.ID)))
-	content := sha256.Sum256(append(fmt.Appendf(nil, "%q%q", m.Key, eventType), payload...))
+	prefix := fmt.Sprintf("discarded %x ", sha256.Sum256([]byte(stable.Quote(m.Source)+stable.Quote(m.ID))))
+	content := sha256.Sum256(append([]byte(stable.Quote(m.Key)+stable.Quote(eventType)), payload...))
 	return fmt.Sprintf("%s%x", prefix, content),
 		fmt.Sprintf("consumer = X'%x' AND source = '' AND event_id LIKE '%s%%'", c.config.Name, prefix)
 }

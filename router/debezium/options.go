@@ -8,51 +8,57 @@ import (
 )
 
 // Options are those options of the Outbox Event Router, the converters and the connector that affect a record. An empty
-// field means Debezium's default.
+// field means Debezium's default. A checkpoint stores hashes of their JSON, as part of router.Rule.
 type Options struct {
 	// ID, Key and Payload name columns. The defaults are id, aggregateid and payload.
-	ID, Key, Payload string
+	ID      string `json:"ID"`
+	Key     string `json:"Key"`
+	Payload string `json:"Payload"`
 	// Timestamp names a DATETIME column that holds the record's time. Empty means the commit time.
-	Timestamp string
+	Timestamp string `json:"Timestamp"`
 	// RouteBy names the column that determines the topic. The default is aggregatetype.
-	RouteBy string
+	RouteBy string `json:"RouteBy"`
 	// TopicRegex is a Java pattern. If it matches the whole value, its first match is replaced by TopicReplacement;
 	// otherwise the value itself is the topic. The defaults are `(?<routedByValue>.*)` and
 	// `outbox.event.${routedByValue}`.
-	TopicRegex, TopicReplacement string
+	TopicRegex       string `json:"TopicRegex"`
+	TopicReplacement string `json:"TopicReplacement"`
 	// Additional lists more columns as `column:placement[:alias]`. The placement is header, envelope or partition.
-	Additional []string
+	Additional []string `json:"Additional"`
 	// AdditionalMissing says how to treat a column of Additional that the table lacks: error or ignore.
-	AdditionalMissing string
+	AdditionalMissing string `json:"AdditionalMissing"`
 	// ExpandJSON parses a payload that holds a JSON object and publishes its structure.
-	ExpandJSON bool
+	ExpandJSON bool `json:"ExpandJSON"`
 	// JSONNull says what an expanded null becomes: ignore leaves it out, optional_bytes keeps it.
-	JSONNull string
+	JSONNull string `json:"JSONNull"`
 	// TombstoneOnEmpty publishes an empty, blank or NULL payload as a null value.
-	TombstoneOnEmpty bool
+	TombstoneOnEmpty bool `json:"TombstoneOnEmpty"`
 	// KeyConverter and ValueConverter are string, json, json-with-schema or, for the value, binary. HeaderConverter is
 	// simple, string, json or json-with-schema.
-	KeyConverter, ValueConverter, HeaderConverter string
+	KeyConverter    string `json:"KeyConverter"`
+	ValueConverter  string `json:"ValueConverter"`
+	HeaderConverter string `json:"HeaderConverter"`
 	// NoContextHeaders leaves out the four headers that name the connector.
-	NoContextHeaders bool
+	NoContextHeaders bool `json:"NoContextHeaders"`
 	// TopicPrefix is the connector's topic.prefix. It is a context header, and starts the names of envelope schemas.
-	TopicPrefix string
+	TopicPrefix string `json:"TopicPrefix"`
 	// RunID is the context header that Debezium generates each time a task starts: a version 7 UUID.
-	RunID string
+	RunID string `json:"RunID"`
 	// Binary is the form of binary columns: bytes, base64, base64-url-safe or hex.
-	Binary string
+	Binary string `json:"Binary"`
 	// UnsignedBigint is the form of BIGINT UNSIGNED: long, where values above 2^63-1 are negative, or precise.
-	UnsignedBigint string
+	UnsignedBigint string `json:"UnsignedBigint"`
 	// JSONText is the format of JSON columns: debezium, as the connector writes them from the binlog, or mysql, as SELECT
 	// and Debezium's snapshots do.
-	JSONText string
+	JSONText string `json:"JSONText"`
 	// NoPositionHeader omits the relay's own header. Package router applies it.
-	NoPositionHeader bool
+	NoPositionHeader bool `json:"NoPositionHeader"`
 	// TimePrecision and DecimalHandling are the connector's time.precision.mode and decimal.handling.mode. Only its
 	// defaults are rendered, so with another value Bind refuses the columns that would differ.
-	TimePrecision, DecimalHandling string `json:",omitempty"`
+	TimePrecision   string `json:"TimePrecision,omitempty"`
+	DecimalHandling string `json:"DecimalHandling,omitempty"`
 	// TraceColumn names the column whose trace context becomes the headers traceparent, tracestate and baggage.
-	TraceColumn string `json:",omitempty"`
+	TraceColumn string `json:"TraceColumn,omitempty"`
 }
 
 // Fault is one error in the options.

@@ -6,6 +6,7 @@ import (
 	"regexp"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/support/stable"
 )
 
 const maxName = 48 // as config allows
@@ -20,6 +21,11 @@ func Name(tables []binlog.TableName) string {
 	if len(tables) == 1 && len(name) <= maxName && name == first.Schema+"-"+first.Name {
 		return name
 	}
-	suffix := fmt.Sprintf("-%08x", crc32.ChecksumIEEE(fmt.Appendf(nil, "%q", tables)))
+
+	var all []string
+	for _, t := range tables {
+		all = append(all, t.String())
+	}
+	suffix := fmt.Sprintf("-%08x", crc32.ChecksumIEEE([]byte("["+stable.QuoteAll(all...)+"]")))
 	return name[:min(len(name), maxName-len(suffix))] + suffix
 }

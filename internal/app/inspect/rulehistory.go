@@ -2,7 +2,6 @@ package inspect
 
 import (
 	"context"
-	"encoding/json"
 	"maps"
 	"slices"
 	"time"
@@ -14,6 +13,7 @@ import (
 	"outbox-relay/internal/readback/audit"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
+	"outbox-relay/internal/support/stable"
 	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/router"
 )
@@ -73,17 +73,14 @@ func contentsOf(ctx context.Context, cfg *config.Config, tables []string) map[st
 // storedRules returns what decides the records of each rule and how its table is read, as the JSON of a config.Table.
 func storedRules(cfg *config.Config) (rules rulehistory.Rules) {
 	for _, t := range cfg.Tables {
-		var settings map[string]any
-		text, _ := json.Marshal(t) // it holds only plain values
-		_ = json.Unmarshal(text, &settings)
+		settings := stable.Members(t)
 		for _, key := range []string{"Table", "From", "Snapshot"} {
 			delete(settings, key)
 		}
 		marks, _ := settings["AfterPublish"].(map[string]any)
 		maps.DeleteFunc(marks, func(key string, _ any) bool { return key != "Action" && key != "Columns" && key != "Values" })
 		dropEmpty(settings)
-		text, _ = json.Marshal(settings)
-		rules = append(rules, rulehistory.Rule{Table: setup.NameOf(t.Table), Settings: text})
+		rules = append(rules, rulehistory.Rule{Table: setup.NameOf(t.Table), Settings: stable.JSON(settings)})
 	}
 	return rules
 }

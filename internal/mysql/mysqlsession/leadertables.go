@@ -4,6 +4,8 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"strings"
+
+	"outbox-relay/internal/support/stable"
 )
 
 // AnnounceTablesSQL returns the query with which a relay's leader shows its tables to instances that cannot read its
@@ -29,6 +31,6 @@ func OtherTablesSQL(relay string, tables []string) string {
 
 // tableLock returns a quoted lock name within MySQL's limit of 64 characters.
 func tableLock(relay, table string) string {
-	sum := sha256.Sum256([]byte(relay + "\x00" + strings.ToLower(table)))
+	sum := sha256.Sum256([]byte(relay + "\x00" + strings.Map(stable.ToLower, table)))
 	return fmt.Sprintf("'outbox-rules/%x'", sum[:16])
 }

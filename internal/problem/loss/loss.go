@@ -14,6 +14,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"outbox-relay/internal/support/stable"
 )
 
 // Reason is the kind of a possible loss. Its values are stored in checkpoints and used as metric labels.
@@ -219,7 +221,8 @@ func merge(a, b Loss) Loss {
 
 	// The id is a hash of the fields that determine which rows the loss covers. Detail is left out, so a repeated event
 	// that adds no rows keeps the id. verifyFlags is the text of a table's name, key columns and row ids.
-	text := fmt.Appendf(nil, "%s %d %d %q %q%s", a.Reason, a.From.Unix(), end, a.Tables, a.Topics, a.RewindCommand())
+	text := fmt.Appendf(nil, "%s %d %d [%s] [%s]%s",
+		a.Reason, a.From.Unix(), end, stable.QuoteAll(a.Tables...), stable.QuoteAll(a.Topics...), a.RewindCommand())
 	for _, rows := range a.Rows {
 		text = append(text, rows.verifyFlags()...)
 	}

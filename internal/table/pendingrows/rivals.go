@@ -3,12 +3,12 @@ package pendingrows
 import (
 	"context"
 	"crypto/sha256"
-	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/support/stable"
 	"outbox-relay/router"
 )
 
@@ -97,8 +97,7 @@ func (s *Settings) scope() string {
 func (s *Settings) describeRules(part func(router.Rule) any) string {
 	var parts []string
 	for _, r := range s.Rules {
-		text, _ := json.Marshal(part(r)) // plain data always encodes
-		parts = append(parts, string(text))
+		parts = append(parts, string(stable.JSON(part(r))))
 	}
 	slices.Sort(parts)
 	return strings.Join(slices.Compact(parts), "")
@@ -121,7 +120,7 @@ func (l *layout) sharingLock() string { return l.lockName(allRows, "shared") }
 
 // lockName returns a quoted name. It is a hash because MySQL limits the name of a lock to 64 characters.
 func (l *layout) lockName(scope, with string) string {
-	sum := sha256.Sum256(fmt.Appendf(nil, "%q %q %q", l.Name, scope, with))
+	sum := sha256.Sum256([]byte(stable.QuoteAll(l.Name.String(), scope, with)))
 	return fmt.Sprintf("'outbox-poll/%x'", sum[:20])
 }
 

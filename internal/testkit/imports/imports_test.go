@@ -93,7 +93,7 @@ var rules = []rule{
 		"kit/*", "examples/*", "internal/testkit/sandbox", "internal/testkit/otlptest",
 	}},
 	{name: "kit"},
-	{name: "kit/*", imports: []string{"kit/*"}},
+	{name: "kit/*", imports: []string{"kit/*", "internal/support/stable"}},
 	{name: "config", imports: []string{"binlog/gtid", "binlog/wildcard"}},
 	{name: "config/fromdebezium", imports: []string{"binlog/wildcard", "router/debezium"}, pure: true},
 	// cmd may import no publisher or sink, so no record passes through it.
@@ -254,6 +254,7 @@ var rules = []rule{
 	{name: "internal/problem/display", pure: true},
 	{name: "internal/support/quote", pure: true},
 	{name: "internal/support/spelling", pure: true},
+	{name: "internal/support/stable", pure: true},
 	{name: "internal/support/async"},
 	{name: "internal/support/backoff"},
 	{name: "internal/support/tlsfault"},
@@ -287,7 +288,7 @@ var utilities = []string{
 	"internal/problem", "internal/problem/checks", "internal/problem/display", "internal/problem/rowlist",
 	"internal/support/backoff", "internal/support/quote", "internal/mysql/sqlname", "internal/support/tlsfault",
 	"internal/support/redact", "internal/support/labels", "internal/support/textfile", "internal/support/timearg",
-	"internal/support/tracetext", "internal/support/spelling",
+	"internal/support/tracetext", "internal/support/spelling", "internal/support/stable",
 	"internal/problem/loss", "internal/support/async", "internal/table/rowid", "internal/table/trouble",
 	"internal/kafka/admin", "internal/cleanup", "internal/table/naming", "internal/kafka/recordsize",
 }
