@@ -8,6 +8,7 @@ import (
 	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/testkit/pinned"
 	"outbox-relay/router"
+	"outbox-relay/router/debezium"
 )
 
 func layoutWithRules(rules ...router.Rule) *layout {
@@ -35,4 +36,19 @@ func TestHashesInLockNamesArePinned(t *testing.T) {
 func TestHashInATokenIsPinned(t *testing.T) {
 	t.Parallel()
 	pinned.JSON(t, newToken("orders")[:ownerLength], `"relay-1c168adb00d2-"`)
+}
+
+// Otherwise check and a standby report that the running relay polls for a different destination.
+func TestTwoProcessesWithTheDebeziumPresetHaveTheSameDestination(t *testing.T) {
+	t.Parallel()
+	destination := func(o debezium.Options) string {
+		return layoutWithRules(router.Rule{Preset: "debezium", Debezium: &o}).lockNames(&Options{}, allRows)[1]
+	}
+	first := destination(debezium.Options{RunID: "first"})
+	if second := destination(debezium.Options{RunID: "second"}); second != first {
+		t.Errorf("the run id changes the lock from %s to %s", first, second)
+	}
+	if destination(debezium.Options{RunID: "first", TopicReplacement: "other"}) == first {
+		t.Error("another topic does not change the lock")
+	}
 }

@@ -106,7 +106,9 @@ func (s *Settings) describeRules(part func(router.Rule) any) string {
 // lockNames returns the quoted names of a scope's three locks, in this order: the lock for the relay's name, the lock
 // for its destination, and the lock for the scope alone.
 func (l *layout) lockNames(o *Options, scope string) []string {
-	topics := l.settings.describeRules(func(r router.Rule) any { return []any{r.Preset, r.Topic, r.Debezium} })
+	topics := l.settings.describeRules(func(r router.Rule) any {
+		return []any{r.Preset, r.Topic, r.WithoutRunID().Debezium}
+	})
 	var names []string
 	for _, with := range []string{"name " + o.Name, "to " + o.Cluster + topics, ""} {
 		names = append(names, l.lockName(scope, with))
