@@ -2,10 +2,10 @@
 
 import re
 import sys
+from uuid import uuid7
 
 from sqlalchemy import Engine
 from sqlalchemy.orm import Session
-from uuid6 import uuid7  # in the standard uuid module from Python 3.14
 
 from database import Order, OutboxEvent, engine
 
