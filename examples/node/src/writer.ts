@@ -1,6 +1,6 @@
 // Places one order for each total on the command line.
 
-import { v7 as uuidv7 } from "uuid";
+import { randomUUIDv7 } from "node:crypto";
 import { db, orders, outboxEvents, pool } from "./database.ts";
 
 const creditLimit = 1000;
@@ -10,7 +10,7 @@ class DeclinedError extends Error {}
 /** Commits an order and its event, or neither, and returns the order's id. */
 async function placeOrder(total: number): Promise<string> {
   // A UUIDv7 grows with time, which keeps inserts into the indexes cheap.
-  const id = uuidv7();
+  const id = randomUUIDv7();
   await db.transaction(async (tx) => {
     await tx.insert(orders).values({ id, total });
     await tx.insert(outboxEvents).values({

@@ -62,8 +62,8 @@ var examples = []example{
 		name:         "node",
 		databaseURL:  "mysql://shop:playground@%s/%s",
 		writer:       "npm run writer",
-		consumer:     "node --import tsx src/consumer.ts", // killing npm would leave its child running
-		sources:      []string{"src", "package.json", "tsconfig.json"},
+		consumer:     "node src/consumer.ts", // killing npm would leave its child running
+		sources:      []string{"src", "package.json"},
 		dependencies: "node_modules",
 		consumerFile: "src/consumer.ts",
 		claim:        "await claim(tx, message)",
