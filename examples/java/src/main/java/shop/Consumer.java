@@ -2,9 +2,6 @@ package shop;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
 
-import com.fasterxml.jackson.core.JsonProcessingException;
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.ObjectMapper;
 import jakarta.persistence.EntityManager;
 import jakarta.persistence.EntityManagerFactory;
 import java.time.Duration;
@@ -15,15 +12,15 @@ import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.common.header.Header;
 import org.apache.kafka.common.serialization.StringDeserializer;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.json.JsonMapper;
 
 /** Writes one invoice for each order, however often its event arrives. */
-public final class Consumer {
-  private static final ObjectMapper JSON = new ObjectMapper();
+final class Consumer {
+  private static final JsonMapper JSON = new JsonMapper();
 
   private final CompletableFuture<Void> stopped = new CompletableFuture<>();
   private volatile boolean stopping;
-
-  private Consumer() {}
 
   private static String header(ConsumerRecord<String, String> record, String name) {
     Header header = record.headers().lastHeader(name);
@@ -50,8 +47,7 @@ public final class Consumer {
   }
 
   /** Commits the invoice and the inbox row in one transaction. */
-  private static void handle(EntityManagerFactory db, ConsumerRecord<String, String> record)
-      throws JsonProcessingException {
+  private static void handle(EntityManagerFactory db, ConsumerRecord<String, String> record) {
     if (!header(record, "event_type").equals("OrderPlaced")) {
       return;
     }
@@ -69,10 +65,10 @@ public final class Consumer {
               return isNew;
             });
     String outcome = invoiced ? "invoiced order " : "skipped a duplicate of order ";
-    System.out.println(outcome + JSON.writeValueAsString(record.key()));
+    IO.println(outcome + JSON.writeValueAsString(record.key()));
   }
 
-  private void run() throws JsonProcessingException {
+  private void run() {
     Map<String, String> env = System.getenv();
     Map<String, Object> settings =
         Map.of(
@@ -106,9 +102,8 @@ public final class Consumer {
   }
 
   /** Consumes until Ctrl-C or SIGTERM. */
-  public static void main(String[] args) throws JsonProcessingException {
-    Consumer consumer = new Consumer();
-    Runtime.getRuntime().addShutdownHook(new Thread(consumer::stop));
-    consumer.run();
+  void main() {
+    Runtime.getRuntime().addShutdownHook(new Thread(this::stop));
+    run();
   }
 }

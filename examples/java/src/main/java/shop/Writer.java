@@ -8,13 +8,11 @@ import java.util.Arrays;
 import java.util.Map;
 
 /** Commits each order together with its event. */
-public final class Writer {
+final class Writer {
   private static final int CREDIT_LIMIT = 1000;
 
   // A UUIDv7 grows with time, which keeps inserts into the indexes cheap.
   private static final NoArgGenerator UUID_V7 = Generators.timeBasedEpochRandomGenerator();
-
-  private Writer() {}
 
   /** Inserts an order and its event in the caller's transaction, and returns the order's id. */
   static String placeOrder(EntityManager em, int total) {
@@ -30,7 +28,7 @@ public final class Writer {
   }
 
   /** Places one order for each total on the command line. */
-  public static void main(String[] totals) {
+  void main(String[] totals) {
     if (totals.length == 0 || !Arrays.stream(totals).allMatch(total -> total.matches("\\d{1,9}"))) {
       System.err.println("usage: shop.Writer TOTAL... (whole cents, at most 9 digits)");
       System.exit(1);
@@ -39,9 +37,9 @@ public final class Writer {
       for (String total : totals) {
         try {
           String id = db.callInTransaction(em -> placeOrder(em, Integer.parseInt(total)));
-          System.out.println("placed order " + id);
+          IO.println("placed order " + id);
         } catch (DeclinedException e) {
-          System.out.println("rolled back: " + e.getMessage());
+          IO.println("rolled back: " + e.getMessage());
         }
       }
     }
