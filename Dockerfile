@@ -1,7 +1,7 @@
 # syntax=docker/dockerfile:1
 # A static binary in an image without a shell. Build: docker build --build-arg VERSION=1.2.3 --build-arg COMMIT=$(git rev-parse HEAD) -t outbox-relay .
 
-FROM golang:1.26 AS build
+FROM golang:1.27 AS build
 WORKDIR /src
 COPY go.mod go.sum ./
 RUN go mod download

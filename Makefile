@@ -10,7 +10,7 @@ DELIVERY  ?= at-least-once
 SEED      ?= 1
 BENCH     ?= all
 PREFIX    ?= $(if $(filter 0,$(shell id -u)),/usr/local,$(HOME)/.local)
-GORELEASER ?= $(or $(shell command -v goreleaser),$(GO) run github.com/goreleaser/goreleaser/v2@v2.11.2)
+GORELEASER ?= $(or $(shell command -v goreleaser),$(GO) run github.com/goreleaser/goreleaser/v2@v2.20.7)
 # Unless VERSION is set, the Go tool derives it from the clone's tags.
 COMMIT    ?= $(shell git rev-parse HEAD 2>/dev/null || echo unknown)
 LDFLAGS   := -s -w -X main.version=$(VERSION) -X main.commit=$(COMMIT)
@@ -55,7 +55,7 @@ EACH      = --no-print-directory --keep-going --jobs=1
 
 # Tools are built once into the cache that also keeps the servers.
 CACHE     := $(or $(OUTBOX_RELAY_CACHE),$(or $(XDG_CACHE_HOME),$(HOME)/.cache)/outbox-relay)
-LINT      := v2.15.0
+LINT      := v2.16.0
 LINTER    := $(CACHE)/tools/golangci-lint-$(LINT)
 
 # Packages that start goroutines or are called by several.
@@ -75,11 +75,11 @@ ON_MACOS = echo 'On macOS: brew install mysql openjdk maven && export PATH="$$(b
 .PHONY: need-mysql need-servers
 need-mysql:
 	@command -v apt-get >/dev/null || command -v mysqld >/dev/null || \
-	  { echo "Install MySQL 8.0 or newer (mysqld on PATH), Java 17 or newer, and Maven."; \
+	  { echo "Install MySQL 8.0 or newer (mysqld on PATH), Java 25 and Maven 3.10."; \
 	    $(ON_MACOS); exit 1; } >&2
 need-servers: need-mysql
 	@command -v apt-get >/dev/null || { java -version && command -v mvn; } >/dev/null 2>&1 || \
-	  { echo "Install Java 17 or newer and Maven, and put java and mvn on PATH: Kafka needs them."; \
+	  { echo "Install Java 25 and Maven 3.10, and put java and mvn on PATH: Kafka needs them."; \
 	    $(ON_MACOS); exit 1; } >&2
 
 ##@ Every day
@@ -213,7 +213,7 @@ scenarios: need-servers ## Run the order system's scenarios, mutations and page 
 .PHONY: examples
 examples: need-servers ## Lint the Java, Python and Node examples, and run them through crashes
 	@for tool in javac mvn python3 npm; do command -v $$tool >/dev/null || \
-	  { echo "$$tool is not on PATH. The examples need JDK 17, Maven, Python 3.11 and Node.js 20.19.4, or newer."; \
+	  { echo "$$tool is not on PATH. The examples need JDK 25, Maven 3.10, Python 3.15 and Node.js 26.1, or newer."; \
 	    exit 1; } >&2; done
 	@$(MAKE) $(EACH) $(EXAMPLES)
 
@@ -223,7 +223,7 @@ EXAMPLES := examples-java examples-ruff examples-format examples-mypy examples-l
 examples-java:
 	cd examples/java && mvn -q -B compile checkstyle:check
 examples-pip:
-	cd examples/python && python3 -m venv .venv && .venv/bin/pip install -q -r requirements-dev.txt
+	cd examples/python && python3 -m venv --clear .venv && .venv/bin/pip install -q -r requirements-dev.txt
 examples-ruff: examples-pip
 	cd examples/python && .venv/bin/ruff check
 examples-format: examples-pip
@@ -358,7 +358,7 @@ image: inventory ## Build the amd64 and arm64 image as bin/outbox-relay-image.ta
 
 .PHONY: vulncheck
 vulncheck: ## Look for known vulnerabilities that the code can reach [VULNDB=https://vuln.go.dev]
-	$(GO) run golang.org/x/vuln/cmd/govulncheck@v1.10.0 $(if $(VULNDB),-db '$(VULNDB)') ./cmd/... ./kit/...
+	$(GO) run golang.org/x/vuln/cmd/govulncheck@v1.11.0 $(if $(VULNDB),-db '$(VULNDB)') ./cmd/... ./kit/...
 
 .PHONY: test-release
 test-release: need-servers ## Build a release twice and compare; run its image under chroot, as root [TARGETS=linux_amd64]

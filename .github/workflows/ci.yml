@@ -24,7 +24,7 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 180
     container:
-      image: golang:1.26-bookworm # the checks need Debian
+      image: golang:1.27-bookworm # the checks need Debian
       # "make partitions", a step of pre-release, creates network namespaces.
       options: --init --cap-add SYS_ADMIN --cap-add NET_ADMIN --security-opt apparmor=unconfined
     env:
@@ -45,7 +45,16 @@ jobs:
           init-shell: none
       - uses: actions/setup-node@v7
         with:
-          node-version: 24
+          node-version: 26
+      - uses: actions/setup-java@v6
+        with:
+          distribution: temurin
+          java-version: 25
+      - name: Install Python 3.15
+        # The builds of actions/setup-python are for Ubuntu, not for this container.
+        run: |
+          micromamba create -y -p /opt/python -c conda-forge python=3.15 pip
+          echo /opt/python/bin >>"$GITHUB_PATH"
       # The cache starts empty each week, because Go's build cache only grows.
       - id: date
         run: echo "week=$(date -u +%G-%V)" >>"$GITHUB_OUTPUT"
@@ -56,6 +65,14 @@ jobs:
           key: checks-${{ steps.date.outputs.week }}-${{ hashFiles('go.sum') }}
       - run: git config --global --add safe.directory '*'
       - run: .ci/install
+      - name: Install Maven 3.10 with Debian's older Maven
+        working-directory: /opt
+        env:
+          VERSION: 3.10.3
+        run: |
+          mvn -q -B dependency:copy -Dartifact="org.apache.maven:apache-maven:$VERSION:tar.gz:bin" -DoutputDirectory=.
+          tar -xf "apache-maven-$VERSION-bin.tar.gz"
+          echo "$PWD/apache-maven-$VERSION/bin" >>"$GITHUB_PATH"
       - run: ${{ matrix.command }}
       # A key is saved only once, so only the job that fills the cache on main saves it.
       - if: matrix.command == '.ci/run' && github.ref == 'refs/heads/main' && steps.cache.outputs.cache-hit != 'true'

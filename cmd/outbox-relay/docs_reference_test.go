@@ -64,6 +64,7 @@ func TestCommandReference(t *testing.T) {
 			return
 		}
 		name, usage := strings.TrimPrefix(c.CommandPath(), "outbox-relay "), strings.TrimSuffix(c.UseLine(), " [flags]")
+		makeSwitchesPlain(c)
 		flags := sharedFlags.ReplaceAllStringFunc(c.LocalFlags().FlagUsagesWrapped(120), func(lines string) string {
 			flagName := strings.Fields(lines)[0]
 			if flagName != "--source" && c.Flags().Lookup("since") == nil {

@@ -68,6 +68,7 @@ func manPage(root *cobra.Command) string {
 }
 
 func manFlags(w io.Writer, c *cobra.Command) {
+	makeSwitchesPlain(c)
 	c.LocalFlags().VisitAll(func(f *pflag.Flag) {
 		if f.Hidden || f.Name == "help" {
 			return

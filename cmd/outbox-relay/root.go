@@ -99,6 +99,7 @@ the binlog, or it polls the tables. After a crash it resumes from its last check
 	root.AddCommand(a.versionCommand(), a.manCommand(), reloadUnitCommand())
 	teach(root)
 	a.complete(root)
+	printSwitchesPlainly(root)
 	return root
 }
 
