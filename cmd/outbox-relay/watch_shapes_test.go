@@ -3,15 +3,16 @@
 package main
 
 import (
+	"crypto/md5"
 	"encoding/base64"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
 	"testing"
+	"uuid"
 
 	"github.com/IBM/sarama"
-	"github.com/google/uuid"
 
 	"outbox-relay/internal/adopt/watch"
 	"outbox-relay/internal/mysql/sqlname"
@@ -26,7 +27,7 @@ type orderEvent struct {
 }
 
 func orderEvents(n int) (events []orderEvent) {
-	name := func(kind string, i int) string { return uuid.NewSHA1(uuid.Nil, fmt.Append(nil, kind, i)).String() }
+	name := func(kind string, i int) string { return uuid.UUID(md5.Sum(fmt.Append(nil, kind, i))).String() }
 	for i := range n {
 		events = append(events, orderEvent{
 			n: i + 1, customer: 1 + i/3*7%n, order: name("order", i/3), step: []string{"Placed", "Paid", "Shipped"}[i%3],

@@ -7,9 +7,9 @@ import (
 	"strings"
 	"testing"
 	"time"
+	"uuid"
 
 	"github.com/IBM/sarama"
-	"github.com/google/uuid"
 
 	"outbox-relay/internal/adopt/watch"
 	"outbox-relay/internal/testkit/sandbox"

@@ -7,8 +7,7 @@ import (
 	"strings"
 	"testing"
 	"time"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	"outbox-relay/config"
 )
@@ -164,13 +163,14 @@ func TestTheInferredRuleYieldsEveryRecord(t *testing.T) {
 }
 
 func TestWhatTheRecordsDoNotProveStaysADifference(t *testing.T) {
+	processID := uuid.MustParse("6ba7b810-9dad-11d1-80b4-00c04fd430c8")
 	for name, c := range map[string]struct {
 		part   string
 		worker worker
 	}{
 		"the time of a batch":  {"header at", func(s *sending) { s.header("at", "2026-03-04T06:01:02Z") }},
 		"a seasonal offset":    {"header at", sendsTime("2006-01-02T15:04:05+09:00")},
-		"the id of a process":  {"header run", func(s *sending) { s.header("run", uuid.NameSpaceDNS) }},
+		"the id of a process":  {"header run", func(s *sending) { s.header("run", processID) }},
 		"a control character":  {"header h", func(s *sending) { s.header("h", "a\nb") }},
 		"the name of a spread": {"header *", func(s *sending) { s.header("*", s.row["payload"]) }},
 		"a reserved name":      {"header dead-letter-x", func(s *sending) { s.header("dead-letter-x", "y") }},

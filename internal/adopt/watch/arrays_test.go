@@ -4,8 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-
-	"github.com/google/uuid"
+	"uuid"
 )
 
 func TestEachRowInCanalsRecordsIsAnEvent(t *testing.T) {
@@ -60,7 +59,7 @@ func TestArraysDoNotMisleadTheChoice(t *testing.T) {
 		s := newMemorySite(t)
 		s.ID.Record, _ = ParseRecordField(c.given)
 		for n := 1; n <= 30; n++ {
-			fill := strings.NewReplacer("UUID", uuid.NewString()).Replace
+			fill := strings.NewReplacer("UUID", uuid.New().String()).Replace
 			s.insert(n, n, "o", fill(c.payload))
 			s.send(n, "o", fill(c.value))
 		}

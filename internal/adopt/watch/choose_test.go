@@ -1,13 +1,13 @@
 package watch
 
 import (
+	"crypto/md5"
 	"encoding/base64"
 	"fmt"
 	"strings"
 	"testing"
 	"time"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	"outbox-relay/internal/readback/outboxread"
 )
@@ -15,7 +15,7 @@ import (
 func TestTheEventIDIsFound(t *testing.T) {
 	t.Parallel()
 	type parts map[string]any
-	long := func(i int) uuid.UUID { return uuid.NewSHA1(uuid.Nil, fmt.Append(nil, i)) }
+	long := func(i int) uuid.UUID { return md5.Sum(fmt.Append(nil, i)) }
 	numbered := func(i int) parts {
 		return parts{"id": i, "aggregate_id": i + 3, "payload": fmt.Sprintf(`{"n": %d, "note": "n%[1]d"}`, i)}
 	}

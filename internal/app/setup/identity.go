@@ -3,8 +3,7 @@ package setup
 import (
 	"fmt"
 	"hash/crc32"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	"outbox-relay/config"
 )
@@ -29,7 +28,7 @@ func ForStdout(cfg *config.Config) *config.Config {
 // when a new one has the same identity.
 func ForDryRun(cfg *config.Config) *config.Config {
 	own := *cfg
-	own.Name += "+dry-run-" + uuid.NewString()
+	own.Name += "+dry-run-" + uuid.New().String()
 	own.Source.ServerID = 0
 	return &own
 }

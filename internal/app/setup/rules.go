@@ -8,8 +8,7 @@ import (
 	"net/url"
 	"slices"
 	"sync"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	"outbox-relay/config"
 	"outbox-relay/internal/table/rulehistory"
@@ -83,7 +82,7 @@ func debeziumOf(d config.Debezium) *debezium.Options {
 }
 
 // runID is the value of Debezium's run id header: one version 7 UUID per process.
-var runID = sync.OnceValue(func() string { return uuid.Must(uuid.NewV7()).String() })
+var runID = sync.OnceValue(func() string { return uuid.NewV7().String() })
 
 // RuleFaults compiles the rules and returns the errors in their templates, and those of the tracing settings.
 func RuleFaults(cfg *config.Config) []config.Fault {

@@ -11,8 +11,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/twmb/avro/atype"
 )
 
@@ -174,7 +174,8 @@ func (t *avroType) native(v any) (any, bool) {
 		}
 		return new(big.Rat).SetString(text)
 	case logical == atype.UUID:
-		return text, len(text) == 36 && uuid.Validate(text) == nil
+		_, err := uuid.Parse(text)
+		return text, len(text) == 36 && err == nil
 	case isBytes:
 		b, err := base64.StdEncoding.DecodeString(text)
 		return b, isText && err == nil

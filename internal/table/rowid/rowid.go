@@ -5,8 +5,7 @@ import (
 	"encoding/hex"
 	"slices"
 	"strings"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/value"
