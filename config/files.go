@@ -31,12 +31,12 @@ func (c *Config) FileFaults(kafka bool) []Fault {
 		}
 	}
 	own := *c
-	eachSection(&own, func(path string, s *Secret) {
+	own.eachSection(func(path string, s *Secret) {
 		if !unused(path) {
 			faults = append(faults, c.secretFaults(path, s)...)
 		}
 	})
-	eachSection(&own, checkTLS)
+	own.eachSection(checkTLS)
 	checkTLS("kafka.sasl.token_ca", &TLS{CA: c.Kafka.SASL.OAuth.TokenCA})
 	checkTLS("schema_registry.token_ca", &TLS{CA: c.SchemaRegistry.OAuth.TokenCA})
 	if kafka {

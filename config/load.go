@@ -86,7 +86,7 @@ func load(o Options, only *regexp.Regexp) (*Config, error) {
 	c.completeTracing(&cfg.Tracing)
 	if !c.unreadable() {
 		c.completeAddresses(cfg)
-		eachSection(cfg, c.stores)
+		cfg.eachSection(c.stores)
 		c.changesNoRows = o.WithoutKafka
 		c.withoutKafka = o.WithoutKafka && cfg.Checkpoint.Store != StoreKafka
 		c.validate(cfg)

@@ -22,7 +22,7 @@ func Example() []byte { return bytes.Clone(example) }
 // are shown by name. The caller owns the bytes.
 func Print(c *Config) []byte {
 	shown := *c
-	eachSection(&shown, func(_ string, s *Secret) { *s = s.masked() })
+	shown.eachSection(func(_ string, s *Secret) { *s = s.masked() })
 	shown.Kafka.SASL.OAuth = shown.Kafka.SASL.OAuth.masked()
 	shown.SchemaRegistry.OAuth = shown.SchemaRegistry.OAuth.masked()
 	shown.Tracing = shown.Tracing.masked()

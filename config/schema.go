@@ -140,7 +140,7 @@ func placesOf(t reflect.Type, path, name string) (places []string) {
 
 // eachSection visits every struct of type T in c with its key path. It gives c its own lists of sections, so visit
 // may change a shallow copy.
-func eachSection[T any](c *Config, visit func(path string, section *T)) {
+func (c *Config) eachSection[T any](visit func(path string, section *T)) {
 	var walk func(v reflect.Value, path string)
 	walk = func(v reflect.Value, path string) {
 		switch section, found := v.Addr().Interface().(*T); {

@@ -105,11 +105,8 @@ func (p *Poison) isReproducible() bool {
 // cutPosition splits a position of the form name#n. The name is a GTID, or identifies a row that was read with SELECT.
 // The latter contains the row's key, which may itself contain a #.
 func cutPosition(position string) (name, row string) {
-	i := strings.LastIndexByte(position, '#')
-	if i < 0 {
-		return position, ""
-	}
-	return position[:i], position[i+1:]
+	name, row, _ = strings.CutLast(position, "#")
+	return name, row
 }
 
 // sinkRejection is a sink's error for a rejected record. Detail returns its message without the row and the reason,

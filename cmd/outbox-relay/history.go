@@ -186,7 +186,7 @@ func limitHistoryMemory() (restore func()) {
 }
 
 // withProgress prints the progress to standard error while work runs.
-func withProgress[T any](h *historyCommand, work func() (T, error)) (T, error) {
+func (h *historyCommand) withProgress[T any](work func() (T, error)) (T, error) {
 	defer h.showProgress()()
 	return work()
 }

@@ -189,28 +189,28 @@ func (m *Member) Resume(ctx context.Context) (string, error) {
 
 // Skip ends the halt of the running relay; see relay.Relay.Skip.
 func (m *Member) Skip(ctx context.Context, position string, deadLetter bool) (string, error) {
-	return controlAs(m, func(s relay.Skipper) (string, error) {
+	return m.controlAs(func(s relay.Skipper) (string, error) {
 		return s.Skip(ctx, position, deadLetter)
 	})
 }
 
 // Retry tries the halted row of the running relay again; see relay.Relay.Retry.
 func (m *Member) Retry(ctx context.Context, position string) (string, error) {
-	return controlAs(m, func(retrier relay.Retrier) (string, error) {
+	return m.controlAs(func(retrier relay.Retrier) (string, error) {
 		return retrier.Retry(ctx, position)
 	})
 }
 
 // SkipTopic discards the rows that wait for a stalled topic; see relay.Relay.SkipTopic.
 func (m *Member) SkipTopic(ctx context.Context, topic string, deadLetter bool) (string, error) {
-	return controlAs(m, func(s relay.TopicSkipper) (string, error) {
+	return m.controlAs(func(s relay.TopicSkipper) (string, error) {
 		return s.SkipTopic(ctx, topic, deadLetter)
 	})
 }
 
 // Dismiss removes a possible loss of the running relay; see relay.Relay.Dismiss.
 func (m *Member) Dismiss(ctx context.Context, id string) (string, error) {
-	return controlAs(m, func(d relay.Dismisser) (string, error) {
+	return m.controlAs(func(d relay.Dismisser) (string, error) {
 		return d.Dismiss(ctx, id)
 	})
 }
@@ -228,7 +228,7 @@ func (m *Member) control(do func(Runner) (string, error)) (string, error) {
 
 // controlAs is control for a request that needs the optional interface T. It returns errors.ErrUnsupported if the
 // running relay does not implement T.
-func controlAs[T any](m *Member, do func(T) (string, error)) (string, error) {
+func (m *Member) controlAs[T any](do func(T) (string, error)) (string, error) {
 	return m.control(func(r Runner) (string, error) {
 		capable, ok := r.(T)
 		if !ok {

@@ -60,10 +60,9 @@ func (q *source) connectionLimit(ctx context.Context) {
 		return
 	}
 	var commands []string
-	account := q.one(ctx, "SELECT CURRENT_USER()")
-	if at := strings.LastIndexByte(account, '@'); at >= 0 {
+	if user, host, ok := strings.CutLast(q.one(ctx, "SELECT CURRENT_USER()"), "@"); ok {
 		commands = append(commands, fmt.Sprintf("ALTER USER %s@%s WITH MAX_USER_CONNECTIONS %d;",
-			quote.SQL(account[:at]), quote.SQL(account[at+1:]), need))
+			quote.SQL(user), quote.SQL(host), need))
 	}
 	q.add(Warning, "max_user_connections", "the user may open %d connections, but this relay and a standby need about %d",
 		limit, need).do("raise the limit; it must be higher still if other relays share this user", commands...)

@@ -266,14 +266,14 @@ type position struct {
 }
 
 func parsePosition(b []byte) (position, error) {
-	at := bytes.LastIndexByte(b, '#')
-	if at <= 0 {
+	name, row, found := bytes.CutLast(b, []byte("#"))
+	if !found || len(name) == 0 {
 		return position{}, fmt.Errorf("%q is not <gtid>#<n>", b)
 	}
-	digits := string(b[at+1:])
+	digits := string(row)
 	n, err := strconv.ParseUint(digits, 10, 32)
 	if err != nil || strconv.FormatUint(n, 10) != digits {
 		return position{}, fmt.Errorf("%q is not <gtid>#<n>", b)
 	}
-	return position{gtid: b[:at], n: uint32(n)}, nil
+	return position{gtid: name, n: uint32(n)}, nil
 }

@@ -122,10 +122,9 @@ func readAccount(query Query) (string, error) {
 	if err != nil || len(rows) == 0 {
 		return "", err
 	}
-	account := rows[0]["account"]
-	at := strings.LastIndexByte(account, '@') // a user name may contain one, a host may not
-	if at < 0 {
-		return quote.SQL(account), nil
+	user, host, hasHost := strings.CutLast(rows[0]["account"], "@") // a user name may contain an @, a host may not
+	if !hasHost {
+		return quote.SQL(user), nil
 	}
-	return quote.SQL(account[:at]) + "@" + quote.SQL(account[at+1:]), nil
+	return quote.SQL(user) + "@" + quote.SQL(host), nil
 }

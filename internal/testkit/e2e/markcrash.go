@@ -8,7 +8,6 @@ import (
 	"strings"
 	"time"
 
-	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/relay"
 	"outbox-relay/relay/relaytest"
 )
@@ -116,7 +115,7 @@ func (m *markCrash) beginAudit(ctx context.Context) error {
 		return err
 	}
 	defer r.Kill()
-	_, err = sandbox.AwaitStatus(ctx, r.Daemon, "the audit has begun", func(st relay.Status) bool {
+	_, err = r.AwaitStatus(ctx, "the audit has begun", func(st relay.Status) bool {
 		return st.Audit != nil && !st.Audit.Through.IsZero()
 	})
 	if err != nil {
@@ -269,7 +268,7 @@ func (m *markCrash) verifyAudit(ctx context.Context, r *Relay) error {
 		return err
 	}
 	now := time.Now()
-	st, err := sandbox.AwaitStatus(ctx, r.Daemon, "the audit has passed the last row", func(st relay.Status) bool {
+	st, err := r.AwaitStatus(ctx, "the audit has passed the last row", func(st relay.Status) bool {
 		return st.Audit != nil && st.Audit.Through.After(now)
 	})
 	if err != nil {

@@ -237,7 +237,7 @@ func (r *Relay) Overview(ctx context.Context) (v relay.Overview, err error) {
 
 // WaitOverview polls the status of a relay with several sources until ok. It fails when the relay ends.
 func (r *Relay) WaitOverview(ctx context.Context, what string, ok func(relay.Overview) bool) error {
-	_, err := sandbox.AwaitStatus(ctx, r.Daemon, what, ok)
+	_, err := r.AwaitStatus(ctx, what, ok)
 	return err
 }
 
@@ -249,7 +249,7 @@ func (r *Relay) Control(ctx context.Context, path string) (code int, text string
 
 // WaitStatus polls the status, which has no event to wait on, until ok. It fails when the relay ends.
 func (r *Relay) WaitStatus(ctx context.Context, what string, ok func(relay.Status) bool) error {
-	_, err := sandbox.AwaitStatus(ctx, r.Daemon, what, ok)
+	_, err := r.AwaitStatus(ctx, what, ok)
 	return err
 }
 

@@ -107,8 +107,8 @@ func (p *pager) scrape() map[string]string {
 	values := map[string]string{}
 	for line := range strings.Lines(string(body)) {
 		if strings.HasPrefix(line, "outbox_relay_") || strings.HasPrefix(line, "process_start_time") {
-			space := strings.LastIndexByte(line, ' ')
-			values[line[:space]] = strings.TrimSpace(line[space:])
+			series, value, _ := strings.CutLast(line, " ")
+			values[series] = strings.TrimSpace(value)
 		}
 	}
 	return values

@@ -105,7 +105,7 @@ func (d *Daemon) AwaitResponse(ctx context.Context, path string) error {
 }
 
 // AwaitStatus decodes /status into an S until ok accepts it, and returns the last one. It fails if the relay ends.
-func AwaitStatus[S any](ctx context.Context, d *Daemon, what string, ok func(S) bool) (last S, err error) {
+func (d *Daemon) AwaitStatus[S any](ctx context.Context, what string, ok func(S) bool) (last S, err error) {
 	err = Poll(ctx, func() (bool, error) {
 		if !d.Running() {
 			return false, fmt.Errorf("the relay ended with code %d", d.ExitCode())

@@ -42,7 +42,7 @@ func TestADaemonIsFoundByItsOwnRunInASharedLog(t *testing.T) {
 
 	d := startScript(t, log, fmt.Sprintf(starts, server.Listener.Addr())+"exec sleep 600")
 	type status struct{ Ready bool }
-	_, err := sandbox.AwaitStatus(t.Context(), d, "it is ready", func(s status) bool { return s.Ready })
+	_, err := d.AwaitStatus(t.Context(), "it is ready", func(s status) bool { return s.Ready })
 	sandbox.Require(t, err)
 	sandbox.Require(t, d.Check())
 	if rows, err := d.Metric(t.Context(), "rows"); rows != 7 {
@@ -53,7 +53,7 @@ func TestADaemonIsFoundByItsOwnRunInASharedLog(t *testing.T) {
 func TestADaemonThatHasEndedFailsEachWaitAndTheStop(t *testing.T) {
 	t.Parallel()
 	d := startScript(t, filepath.Join(t.TempDir(), "log"), "echo last words")
-	_, err := sandbox.AwaitStatus(t.Context(), d, "it responds", func(any) bool { return true })
+	_, err := d.AwaitStatus(t.Context(), "it responds", func(any) bool { return true })
 	wantError(t, err, "ended with code 0")
 	wantError(t, d.AwaitResponse(t.Context(), "/readyz"), "last words")
 	wantError(t, d.StopCleanly(t.Context()), "last words")

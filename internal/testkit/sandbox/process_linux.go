@@ -19,6 +19,6 @@ func stopped(pid int) bool {
 	if err != nil {
 		return false
 	}
-	i := bytes.LastIndexByte(stat, ')')
-	return i >= 0 && i+2 < len(stat) && stat[i+2] == 'T'
+	_, afterName, _ := bytes.CutLast(stat, []byte(") "))
+	return bytes.HasPrefix(afterName, []byte("T"))
 }
