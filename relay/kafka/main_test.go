@@ -9,5 +9,5 @@ import (
 func TestMain(m *testing.M) {
 	sandbox.MostlyWaits(12)
 	sandbox.CollectLessOften()
-	m.Run()
+	sandbox.RunAndCheckLeaks(m)
 }

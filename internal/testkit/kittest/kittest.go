@@ -116,7 +116,7 @@ func Go(tb testing.TB, run func(context.Context) error) (stop func()) {
 }
 
 // Main is the TestMain of a package whose examples need a server. An Example cannot skip itself, so Main adds
-// them all to -skip while servers are off.
+// them all to -skip while servers are off. It also checks for leaked goroutines.
 func Main(m *testing.M) {
 	flag.Parse()
 	pattern := "^Example"
@@ -128,7 +128,7 @@ func Main(m *testing.M) {
 			panic(err)
 		}
 	}
-	m.Run()
+	sandbox.RunAndCheckLeaks(m)
 }
 
 // ExampleDB is DB for an Example, which has no testing.T. It panics on errors.
