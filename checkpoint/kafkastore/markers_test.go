@@ -21,7 +21,7 @@ import (
 //tier:long
 func TestLoadAfterLostMarkers(t *testing.T) {
 	t.Parallel()
-	k := sandbox.RunKafka(t, sandbox.KafkaOptions{Version: "4.3", Properties: map[string]string{
+	k := sandbox.RunKafka(t, sandbox.KafkaOptions{Properties: map[string]string{
 		"transaction.partition.verification.enable": "false",
 	}, Authorizer: true, Listeners: map[string]sandbox.KafkaListener{
 		"LOGIN": {Mechanisms: []string{"PLAIN"}, Users: map[string]string{"relay": "secret"}},

@@ -80,12 +80,12 @@ func (s *markerSite) await(what string, ok func() bool) {
 	}
 }
 
-// Kafka 4.3 drops the commit marker of a partition that has no leader. The next abort there would remove the row.
+// Kafka 4.3 and 4.4 drop the commit marker of a partition that has no leader. The next abort would remove the row.
 //
 //tier:slow
 func TestRowsCommittedDuringALeaderOutageAreNotLost(t *testing.T) {
 	t.Parallel()
-	k := sandbox.RunKafka(t, sandbox.KafkaOptions{Version: "4.3", Brokers: 3})
+	k := sandbox.RunKafka(t, sandbox.KafkaOptions{Brokers: 3})
 	s := &markerSite{t: t, kafka: k, Site: site(t, e2e.SiteOptions{
 		Kafka: k, ExactlyOnce: true, NoTopics: true, TransactionTimeout: 10 * time.Minute,
 	})}

@@ -27,7 +27,7 @@ func (c Cell) String() string { return c.MySQL + "/" + string(c.Topology) + "/" 
 
 // Cells covers each topology and Kafka version, and each server version at least twice.
 var Cells = []Cell{
-	{"9.7", Single, "4.3"},
+	{"9.7", Single, "4.4"},
 	{"8.4", Single, "3.9"},
 	{"8.0.33", Single, "2.8"},
 	{"8.0.19", Single, "4.3"},
@@ -40,7 +40,7 @@ var Cells = []Cell{
 	{"5.7", Replica, "2.8"},
 	{"mariadb-10.11", Single, "3.9"},
 	{"mariadb-10.11", Replica, "4.3"},
-	{"mariadb-11.8", Single, "4.3"},
+	{"mariadb-11.8", Single, "4.4"},
 	{"mariadb-11.8", Replica, "3.9"},
 	{"mariadb-10.11", Galera, "4.3"},
 }

@@ -16,7 +16,7 @@ import (
 
 // KafkaOptions says which cluster to start. The zero value is one broker for tests.
 type KafkaOptions struct {
-	// Version is "3.9", "2.8" (with ZooKeeper), or empty for KafkaVersion.
+	// Version is "4.3", "3.9", "2.8" (with ZooKeeper), or empty for KafkaVersion.
 	Version string
 	// Brokers is the number of nodes, each broker and controller: 1 (also for 0) or 3. With
 	// three, topics have three replicas of which two must be in sync.

@@ -11,10 +11,12 @@ import (
 )
 
 // KafkaVersion is the version of the brokers that StartKafka starts by default.
-const KafkaVersion = "4.3.1"
+const KafkaVersion = "4.4.0"
 
 // kafkaVersions maps KafkaOptions.Version to a release.
-var kafkaVersions = map[string]string{"": KafkaVersion, "4.3": KafkaVersion, "3.9": "3.9.1", "2.8": "2.8.2"}
+var kafkaVersions = map[string]string{
+	"": KafkaVersion, "4.4": KafkaVersion, "4.3": "4.3.1", "3.9": "3.9.1", "2.8": "2.8.2",
+}
 
 // quickJVM turns the optimizing compiler off, which shortens a start.
 const quickJVM = "-XX:TieredStopAtLevel=1"
@@ -22,7 +24,7 @@ const quickJVM = "-XX:TieredStopAtLevel=1"
 // The library that Kafka logs with.
 const (
 	logging        = "org.apache.logging.log4j"
-	loggingVersion = "2.25.3"
+	loggingVersion = "2.26.1"
 )
 
 const kafkaLogging = `status=warn
@@ -85,7 +87,7 @@ func (k *kafkaProgram) fetch(ctx context.Context, say func(string)) error {
 func findKafka(ctx context.Context, series string, say func(string)) (*kafkaProgram, error) {
 	version, ok := kafkaVersions[series]
 	if !ok {
-		return nil, fmt.Errorf("unknown Kafka version %q: use 4.3, 3.9 or 2.8", series)
+		return nil, fmt.Errorf("unknown Kafka version %q: use 4.4, 4.3, 3.9 or 2.8", series)
 	}
 	java, id, err := findJava(ctx, say)
 	if err != nil {
