@@ -73,10 +73,10 @@ func FuzzMariaDBRows(f *testing.F) {
 		if r == nil {
 			return
 		}
-		_, err := r.parseQuery(&wire.Event{Header: event.Header{Type: event.TypeQueryCompressed}, Body: body})
+		_, err := r.parseQuery(&wire.Event{Type: event.TypeQueryCompressed, Body: body})
 		errs := []error{err}
 		for _, kind := range []event.Type{event.TypeWriteRowsV1, event.TypeWriteRowsCompressed} {
-			errs = append(errs, r.keepRows(&wire.Event{Header: event.Header{Type: kind}, Body: body}, table, r.buf.rowsHead[:]))
+			errs = append(errs, r.keepRows(&wire.Event{Type: kind, Body: body}, table, r.buf.rowsHead[:]))
 		}
 		for _, err := range errs {
 			if err != nil && !errors.Is(err, wire.ErrCorrupt) {
@@ -102,7 +102,7 @@ func TestConvertingARowAllocatesNothing(t *testing.T) {
 	tableMap, head, _ := mariaDBSample()
 	r, table := convertingReader(t, tableMap)
 	ev := &wire.Event{
-		Header: event.Header{Type: event.TypeWriteRowsV1}, Body: append(head, "\x08\x01u\x02\x00\x00t\x01i"...),
+		Type: event.TypeWriteRowsV1, Body: append(head, "\x08\x01u\x02\x00\x00t\x01i"...),
 	}
 	allocations := testing.AllocsPerRun(100, func() {
 		r.current.rows.Reset()

@@ -18,7 +18,6 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/cleanup"
 	"outbox-relay/internal/cleanup/afterpublish"
-	"outbox-relay/internal/kafka/hold"
 	"outbox-relay/internal/kafka/stall"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/table/outbox"
@@ -142,7 +141,7 @@ func (s *idleSession) spool(t *testing.T, commitMicros int64) *emptyStalledSink 
 	t.Helper()
 	const room = 64 << 20
 	s.opts.Isolation = &Isolation{
-		Spool: room, Limits: hold.Limits{Dir: t.TempDir(), Disk: room, Memory: room, Window: room},
+		Spool: room, Dir: t.TempDir(), Disk: room, Memory: room, Window: room,
 	}
 	sink := s.stallOrders()
 	s.stalls.holdingSink = newHoldingSink(s.stalls, s.out)

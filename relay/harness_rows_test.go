@@ -57,7 +57,7 @@ func withRows(g *rig, exactlyOnce bool, payloads ...string) (*table, *broker) {
 		return &tableReader{table: t, position: position, base: from.(*checkpoint.Snapshot)}, nil
 	}
 	g.options.OpenSink = func(h relay.SinkHooks, _ prometheus.Registerer) (relay.Sink, error) {
-		p := &producer{sink: sink{hooks: h}, broker: b, transactional: exactlyOnce}
+		p := &producer{hooks: h, broker: b, transactional: exactlyOnce}
 		if exactlyOnce {
 			return transactionalProducer{p}, nil
 		}

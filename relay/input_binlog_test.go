@@ -41,7 +41,7 @@ func TestRowsThatWereCommittedAloneAreCountedOnce(t *testing.T) {
 		return func(s *idleSession) { s.in.readBeforeHalt = readThrough(last) }
 	}
 	partlyPublished := func(s *idleSession) {
-		s.in.partial = partialTransactions{{Begun: checkpoint.Begun{GTID: trialGTID.String(), Rows: 2, CommitMicros: 100}}}
+		s.in.partial = partialTransactions{{GTID: trialGTID.String(), Rows: 2, CommitMicros: 100}}
 	}
 
 	for name, c := range map[string]struct {

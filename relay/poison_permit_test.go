@@ -50,7 +50,7 @@ func TestWhatAPermitDoesWithARow(t *testing.T) {
 		current.row.Table = &event.Table{Schema: "app", Name: "o"}
 
 		row := poisonrows.Row{
-			Insert: poisonrows.Insert{Name: poisonrows.NameOf(&current.row), GTID: server + "2"}, State: c.state,
+			Name: poisonrows.NameOf(&current.row), GTID: server + "2", State: c.state,
 		}
 		read := func(context.Context, poisonrows.Rows) ([]poisonrows.TableVersion, error) {
 			if c.topic == "" {

@@ -23,8 +23,7 @@ func TestAPermitDiscardsOnlyTheRowsThatWereCounted(t *testing.T) {
 	s := newIdleSession(t)
 	var rows poisonrows.Rows
 	for _, n := range []int{1, 3} {
-		insert := poisonrows.Insert{GTID: trialGTID.String(), Number: n, Reason: poisonrows.TooLarge}
-		insert.Table = "app.o"
+		insert := poisonrows.Insert{GTID: trialGTID.String(), Number: n, Reason: poisonrows.TooLarge, Table: "app.o"}
 		rows = append(rows, poisonrows.Row{Insert: insert, State: poisonrows.Gone})
 	}
 	e := &s.pump.decider
@@ -205,7 +204,7 @@ func TestAPartlyPublishedTransactionContinuesAtItsFirstUnpublishedRow(t *testing
 		}})
 		s.in.duplicates.opts = s.opts
 		s.in.partial = partialTransactions{
-			{Begun: checkpoint.Begun{GTID: trialGTID.String(), Rows: c.rows, CommitMicros: c.micros}},
+			{GTID: trialGTID.String(), Rows: c.rows, CommitMicros: c.micros},
 		}
 		if c.replica {
 			tx.Last = gtid.GTID{}

@@ -102,7 +102,7 @@ func combinations(lines []string) (all [][]string) {
 		return [][]string{nil}
 	}
 	for _, rest := range combinations(lines[1:]) {
-		for _, word := range strings.Fields(lines[0]) {
+		for word := range strings.FieldsSeq(lines[0]) {
 			all = append(all, append([]string{word}, rest...))
 		}
 	}
@@ -118,7 +118,7 @@ type rowTrial struct {
 }
 
 func (r *rowTrial) has(groups string) bool {
-	for _, group := range strings.Fields(groups) {
+	for group := range strings.FieldsSeq(groups) {
 		if !slices.ContainsFunc(strings.Split(group, "|"), func(w string) bool { return slices.Contains(r.words, w) }) {
 			return false
 		}
@@ -255,7 +255,7 @@ func (r *rowTrial) topicSkips() topicSkips {
 
 func (r *rowTrial) permit() *poisonrows.PermitCursor {
 	insert := poisonrows.Insert{
-		Name: poisonrows.Name{Table: "app.o"}, GTID: trialGTID.String(), Reason: router.ReasonNullKey,
+		Table: "app.o", GTID: trialGTID.String(), Reason: router.ReasonNullKey,
 	}
 	if r.has("misfit") {
 		insert.Reason = router.ReasonSchemaMismatch

@@ -19,7 +19,7 @@ import (
 )
 
 func requestToSkipOrders() *topicSkipRequest {
-	return &topicSkipRequest{TopicSkip: checkpoint.TopicSkip{Topic: "orders"}, done: make(chan struct{})}
+	return &topicSkipRequest{Topic: "orders", done: make(chan struct{})}
 }
 
 func TestASkipOfATopicIsCheckedAgainOnceItsSessionHasEnded(t *testing.T) {

@@ -196,7 +196,7 @@ func (c *compiler) topic(text string, p namedPreset) (template, string) {
 func (c *compiler) headers(in []HeaderRule, p namedPreset) []header {
 	var out []header
 	for _, h := range p.headers {
-		t := c.rename(template{parts: []part{{operand: operand{column: h.column}}}})
+		t := c.rename(template{parts: []part{{column: h.column}}})
 		if _, renamed := c.renamed[h.column]; renamed {
 			h.optional = false
 		}

@@ -41,7 +41,7 @@ func (c *compiler) conditions(section string, in map[string][]string) []conditio
 			if arrow.MatchString(key) {
 				c.fault(one.field, "%v", err)
 			}
-			one.ref = part{operand: operand{column: key}} // any text can be a column's name
+			one.ref = part{column: key} // any text can be a column's name
 		}
 		one.id = strings.ToLower(one.ref.column) + one.ref.pathText + one.ref.filterText()
 		if slices.ContainsFunc(out, func(o condition) bool { return o.id == one.id }) {
@@ -61,7 +61,7 @@ func (c *compiler) conditions(section string, in map[string][]string) []conditio
 func (x *binder) condition(c condition) boundCondition {
 	// A column whose name is the whole key takes precedence over reading the key as a path or a filter.
 	if findColumn(x.table, c.key) >= 0 {
-		c.ref = part{operand: operand{column: c.key}}
+		c.ref = part{column: c.key}
 	}
 	out := boundCondition{ref: x.part(c.field, c.ref), values: maps.Clone(c.values), negated: c.negated}
 	_, out.listsNull = c.values[Null]

@@ -84,8 +84,7 @@ func TestNewNamesEveryFault(t *testing.T) {
 		}},
 	} {
 		_, err := router.New(router.Options{Rules: c.rules})
-		var faults router.Faults
-		if !errors.As(err, &faults) {
+		if _, ok := errors.AsType[router.Faults](err); !ok {
 			t.Errorf("%s: New gave %v, want Faults", c.name, err)
 			continue
 		}

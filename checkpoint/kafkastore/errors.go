@@ -64,8 +64,7 @@ func failed(ctx context.Context, op string, o *Options, err error) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	var known *checkpoint.Error // from Marshal, Unmarshal or the store itself
-	if errors.As(err, &known) {
+	if known, ok := errors.AsType[*checkpoint.Error](err); ok {
 		known.Op, known.Path = op, o.path()
 		return known
 	}

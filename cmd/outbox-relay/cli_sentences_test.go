@@ -444,9 +444,7 @@ func TestSentenceOfASecondRelay(t *testing.T) {
 		"the file":  {"http.address=127.0.0.1:0"},
 		"the store": {"http.address=127.0.0.1:0", "checkpoint.path=" + s.dir + "/other"},
 	} {
-		wg.Add(1)
-		go func() {
-			defer wg.Done()
+		wg.Go(func() {
 			args := []string{"run", "--no-standby"}
 			for _, set := range sets {
 				args = append(args, "--set", set)
@@ -456,7 +454,7 @@ func TestSentenceOfASecondRelay(t *testing.T) {
 				t.Errorf("%s: exit code %d", name, code)
 			}
 			holds(t, second.last(), []string{"outbox-relay: another relay of this name is active", "; stop that one, or leave out --no-standby to take over when it ends"})
-		}()
+		})
 	}
 	wg.Wait()
 	if code := c.stop(); code != 0 {

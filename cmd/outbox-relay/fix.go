@@ -29,7 +29,7 @@ type fixing struct {
 }
 
 func (a *cli) fixCommand() *cobra.Command {
-	f := &fixing{historyCommand: historyCommand{cli: a}}
+	f := &fixing{cli: a}
 	c := &cobra.Command{
 		Use: "fix [ID]", Short: "Resolve the problems that status reports",
 		Long: `Resolve the problems that "outbox-relay status" reports. Pass an ID to resolve only that problem.

@@ -30,7 +30,7 @@ type replaying struct {
 }
 
 func (a *cli) replayCommand() *cobra.Command {
-	r := &replaying{historyCommand: historyCommand{cli: a}}
+	r := &replaying{cli: a}
 	c := &cobra.Command{
 		Use: "replay", Short: "Publish past outbox rows again", Args: noArgs,
 		Long: `Publish past outbox rows again, for example to rebuild a consumer's state. Select the rows with --since,

@@ -186,7 +186,7 @@ func leastRightsAreNeeded(t *testing.T, m *sandbox.MySQL, s *site, grants []pref
 	}
 	tried := map[string]bool{}
 	for _, g := range grants {
-		for _, privilege := range strings.Split(g.Privileges, ", ") {
+		for privilege := range strings.SplitSeq(g.Privileges, ", ") {
 			tried[privilege] = true
 			t.Run(privilege+" on "+g.On, func(t *testing.T) {
 				s := s.in(t)

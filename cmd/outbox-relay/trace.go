@@ -29,7 +29,7 @@ type tracing struct {
 }
 
 func (a *cli) traceCommand() *cobra.Command {
-	t := &tracing{historyCommand: historyCommand{cli: a, removedTables: true}}
+	t := &tracing{cli: a, removedTables: true}
 	c := &cobra.Command{
 		Use: "trace ID", Short: "Show what happened to one outbox row",
 		Long: `Show what happened to the outbox row with this ID. Write a binary id as a UUID or in hex.

@@ -10,7 +10,7 @@ import (
 
 func TestTraceDoesNotSayThatADeliveredRowWasNeverCommitted(t *testing.T) {
 	t.Parallel()
-	record := verify.TracedRecord{Location: verify.Location{Topic: "orders", Partition: 2, Offset: 17}}
+	record := verify.TracedRecord{Topic: "orders", Partition: 2, Offset: 17}
 
 	for name, c := range map[string]struct {
 		records      []verify.TracedRecord

@@ -44,7 +44,7 @@ type verification struct {
 }
 
 func (a *cli) verifyCommand() *cobra.Command {
-	v := &verification{historyCommand: historyCommand{cli: a, removedTables: true}}
+	v := &verification{cli: a, removedTables: true}
 	c := &cobra.Command{
 		Use: "verify [DATABASE.TABLE...]", Short: "Check that outbox rows have reached Kafka", Args: a.tableArgs,
 		Long: `Check that outbox rows have reached Kafka. Use --since to choose how far back to check.

@@ -43,7 +43,7 @@ type watching struct {
 }
 
 func (a *cli) watchCommand() *cobra.Command {
-	w := &watching{historyCommand: historyCommand{cli: a}}
+	w := &watching{cli: a}
 	c := &cobra.Command{
 		Use: "watch DATABASE.TABLE", Short: "Check an existing publisher, such as Debezium or a worker",
 		Long: `Check the program that publishes an outbox table today, such as Debezium or your own worker.

@@ -83,8 +83,8 @@ func TestOnlyTheConnectorsOwnOffsetIsUsed(t *testing.T) {
 		`{"schema":null,"payload":` + key + "}\t" + value(2):                                              second,
 		fmt.Sprintf(`{"topic":"o","key":%q,"payload":%q}`, key, value(2)):                                 second,
 		key + value(1) + "\n" + key + "\tnull\n" + other + value(3):                                       "it was deleted",
-		value(1) + "\n" + value(2): "several records",
-		value(2) + "\n" + key:      "several records",
+		value(1) + "\n" + value(2):                                                                        "several records",
+		value(2) + "\n" + key:                                                                             "several records",
 	} {
 		if got, _, err := translate(t, least("name=n"), offset); !strings.Contains(fmt.Sprint(got, err), want) {
 			t.Errorf("%s: %v, want %s\n%s", offset, err, want, got)

@@ -6,7 +6,6 @@ import (
 
 	"outbox-relay/config"
 	"outbox-relay/internal/app/setup"
-	"outbox-relay/internal/kafka/hold"
 	"outbox-relay/internal/support/stable"
 	"outbox-relay/relay"
 	"outbox-relay/router"
@@ -23,10 +22,8 @@ func isolationOptions(cfg *config.Config) *relay.Isolation {
 	// A Router serves only one goroutine, so this cannot be the pump's. RelayOptions has already compiled the same rules.
 	second, _ := router.New(setup.Routes(cfg))
 	return &relay.Isolation{
-		Limits: hold.Limits{
-			Dir: setup.SpoolDir(cfg), Disk: int64(cfg.Limits.Spool) / 2,
-			Memory: setup.Share(cfg, overflowShare), Window: setup.Share(cfg, releaseShare),
-		},
+		Dir: setup.SpoolDir(cfg), Disk: int64(cfg.Limits.Spool) / 2,
+		Memory: setup.Share(cfg, overflowShare), Window: setup.Share(cfg, releaseShare),
 		Spool: int64(cfg.Limits.Spool), Rules: routingFingerprint(cfg), Encoder: setup.Encoder(cfg), Router: second,
 		DeadLetterTopics: setup.PoisonTopics(cfg, func(config.Poison) bool { return true }),
 	}

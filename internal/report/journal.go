@@ -86,7 +86,7 @@ func (j *Journal) BeginRepair(id string) (end func(*Repair)) {
 
 	in := j.find(func(in *incident) bool { return in.ID == id })
 	if in == nil { // fix also looks for leftover rows that the relay does not list
-		in = &incident{Problem: problem.Problem{ID: id, Code: problem.RowsPending}, opened: time.Now()}
+		in = &incident{ID: id, Code: problem.RowsPending, opened: time.Now()}
 	}
 	in.repairing = true
 	j.log.Info("repair started", in.attrs()...)

@@ -114,7 +114,7 @@ func TestStaleVersionIsDropped(t *testing.T) {
 		return aggregate, version, err
 	}
 	f.failOn("a-9", 1, io.EOF)
-	for _, id := range strings.Fields("a-2 a-1 a-1 b-1 a-2again a-9 a-3 -2 -1 a-x a-") {
+	for id := range strings.FieldsSeq("a-2 a-1 a-1 b-1 a-2again a-9 a-3 -2 -1 a-x a-") {
 		f.consumer().Process(t.Context(), record("", id))
 	}
 	kittest.Equal(t, kittest.Effects(t, f.DB), "a-2 b-1 a-2again a-3 -2 -1")

@@ -32,11 +32,11 @@ func TestCancelAndResolveInEachState(t *testing.T) {
 	} {
 		try := func(name string, want State, transition func(*Instance) (effect, error)) {
 			s := &Instance{State: c.state, current: c.step, Steps: []Progress{
-				{Step: Step{Action: "reserve", Compensation: "release"}},
-				{Step: Step{Action: "check"}},
-				{Step: Step{Action: "charge", Compensation: "refund"}},
-				{Step: Step{Action: "ship", PointOfNoReturn: true}},
-				{Step: Step{Action: "mail", Compensation: "apologize"}},
+				{Action: "reserve", Compensation: "release"},
+				{Action: "check"},
+				{Action: "charge", Compensation: "refund"},
+				{Action: "ship", PointOfNoReturn: true},
+				{Action: "mail", Compensation: "apologize"},
 			}}
 			s.Steps[c.step].LastError = c.lastError
 

@@ -185,7 +185,7 @@ func TestStopsWithFrozenBrokers(t *testing.T) {
 					if err != nil {
 						return nil, err
 					}
-					return &thawed{frozen: frozen{Conn: c, closed: make(chan struct{})}, freeze: &freeze}, nil
+					return &thawed{Conn: c, closed: make(chan struct{}), freeze: &freeze}, nil
 				}
 			})
 			if after == "in flight" {
@@ -323,7 +323,7 @@ func TestLeavesAFrozenLeaderWhenThereIsAnother(t *testing.T) {
 			if err != nil || addr != addrs[leader] {
 				return c, err
 			}
-			return &thawed{frozen: frozen{Conn: c, closed: make(chan struct{})}, freeze: &freeze}, nil
+			return &thawed{Conn: c, closed: make(chan struct{}), freeze: &freeze}, nil
 		}
 	})
 	h.publish("t", 1, 10)
@@ -363,7 +363,7 @@ func TestWhatWaitsBehindAFrozenLeaderGoesToAnother(t *testing.T) {
 			}
 			mu.Lock()
 			defer mu.Unlock()
-			last = &thawed{frozen: frozen{Conn: c, closed: make(chan struct{})}, freeze: &freeze}
+			last = &thawed{Conn: c, closed: make(chan struct{}), freeze: &freeze}
 			return last, nil
 		}
 	})

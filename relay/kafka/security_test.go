@@ -58,8 +58,7 @@ func TestTLS(t *testing.T) {
 	bad := start(t, brokers, func(o *kafka.Options) { o.TLS = secured(&tls.Config{}) })
 	bad.publish("t", 5, 10)
 	s := bad.awaitStats("an error", 5*time.Second, func(s kafka.Stats) bool { return s.LastError != nil })
-	var unknown *tls.CertificateVerificationError
-	if !errors.As(s.LastError, &unknown) {
+	if _, ok := errors.AsType[*tls.CertificateVerificationError](s.LastError); !ok {
 		t.Errorf("with an unknown certificate: %v", s.LastError)
 	}
 }

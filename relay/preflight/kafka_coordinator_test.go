@@ -32,7 +32,7 @@ func TestOnlyADeniedTransactionalIDGetsAnACL(t *testing.T) {
 		})
 
 		store := &kafkastore.Options{Name: "r", Topic: "c", Brokers: fake.ListenAddrs(), Timeout: 50 * time.Millisecond}
-		k := &cluster{plan: &plan{Options: Options{Name: "r", CheckpointTopic: store}}}
+		k := &cluster{plan: &plan{Name: "r", CheckpointTopic: store}}
 		k.checkpointTopic(t.Context(), &kafka.TopicInspection{Name: store.Topic})
 
 		item := k.items[len(k.items)-1]

@@ -32,7 +32,7 @@ func TestManagedLimitsAreNoMistakes(t *testing.T) {
 		}
 		cluster.KeepControl()
 		resp := r.ResponseKind().(*kmsg.SASLAuthenticateResponse)
-		resp.ErrorCode, resp.ErrorMessage = kerr.SaslAuthenticationFailed.Code, kmsg.StringPtr("[1]: Too many connects")
+		resp.ErrorCode, resp.ErrorMessage = kerr.SaslAuthenticationFailed.Code, new("[1]: Too many connects")
 		return resp, nil, true
 	})
 	o := options(t)

@@ -51,7 +51,7 @@ func TestWhichTimestampLimitsCauseAWarning(t *testing.T) {
 			cause: before, advice: adviseColumn,
 		},
 	} {
-		k := &cluster{plan: &plan{Options: Options{Rules: []router.Rule{c.rule}}}}
+		k := &cluster{plan: &plan{Rules: []router.Rule{c.rule}}}
 		if c.publish {
 			k.plan.Kafka.PublishTime = func(int32) bool { return c.rule.Timestamp == "" }
 		}
@@ -80,7 +80,7 @@ func TestTimestampLimitsAreCheckedOnTheTopicsOfRows(t *testing.T) {
 		sandbox.Require(t, fake.CreateTopic(topic, 1, limited))
 	}
 
-	p := &plan{Options: Options{
+	p := &plan{
 		Rules: []router.Rule{
 			{Table: "app.a", Topic: "fixed"}, {Table: "app.b", Topic: "event.{event_type}"},
 			{Table: "app.c", Topic: "timed", Timestamp: "at"},
@@ -90,7 +90,7 @@ func TestTimestampLimitsAreCheckedOnTheTopicsOfRows(t *testing.T) {
 			Brokers:      fake.ListenAddrs(),
 			CreateTopics: kafka.CreateTopics{Enabled: true, Partitions: 1, ReplicationFactor: 1, Configs: limited},
 		},
-	}}
+	}
 	var got []string
 	for _, item := range p.kafka(t.Context()) {
 		if topics, _, found := strings.Cut(item.Detail, "Kafka rejects records"); found {
@@ -132,10 +132,10 @@ func TestTheBrokersTimestampLimitIsReportedBeforeATopicExists(t *testing.T) {
 		"the topic exists":          {"unlimited", byRelay, ""},
 		"a topic has the warning":   {"limited.{event_type}", byRelay, "topic limited.a"},
 	} {
-		p := &plan{Options: Options{
+		p := &plan{
 			Rules: []router.Rule{{Table: "app.a", Topic: c.topic}},
 			Kafka: kafka.Options{Brokers: fake.ListenAddrs(), CreateTopics: c.create},
-		}}
+		}
 		var got []string
 		for _, item := range p.kafka(t.Context()) {
 			if item.State == Warning && strings.Contains(item.Remedy, adviseTimestamp) {

@@ -415,8 +415,7 @@ func (g *goldenRouter) route(row goldenRow, rec *router.Record) (outcome string)
 		return "refused"
 	}
 	_, err := g.router.Route(g.bindings[row.table], row.cells, router.Meta{Position: []byte("gtid"), CommitMicros: 1}, 0, rec)
-	var poison *router.Poison
-	if errors.As(err, &poison) {
+	if poison, ok := errors.AsType[*router.Poison](err); ok {
 		return "poison " + string(poison.Reason)
 	} else if err != nil {
 		return err.Error()

@@ -57,7 +57,7 @@ func (r release) writeImage(dir, out string) error {
 			return err
 		}
 		index = mutate.AppendManifests(index, mutate.IndexAddendum{
-			Add: image, Descriptor: v1.Descriptor{Platform: &v1.Platform{OS: "linux", Architecture: arch}},
+			Add: image, Platform: &v1.Platform{OS: "linux", Architecture: arch},
 		})
 	}
 	tmp, err := os.MkdirTemp("", "outbox-relay-image-")

@@ -110,7 +110,7 @@ func (p *Proposal) countBacklog(
 	}
 	senderDeletes := t.recorded.Gone && p.Config.Source.Start == config.StartSnapshot // see askWhoDeletes
 	if senderDeletes && !b.marked && t.pending == "" {
-		b = backlog{sending: sending{unsent: everyRow, status: b.status, values: b.values}, known: true}
+		b = backlog{unsent: everyRow, status: b.status, values: b.values, known: true}
 	}
 	b.rows, err = t.count(ctx, c, b.unsent, m)
 
@@ -239,7 +239,7 @@ func (t *table) snapshotOrder() *event.Column {
 // backlog tells unsent rows from the others. It does not count them.
 func (t *table) backlog() backlog {
 	if t.isQueue && t.pending == "" {
-		return backlog{sending: sending{unsent: everyRow}, known: true}
+		return backlog{unsent: everyRow, known: true}
 	}
 	b := backlog{sending: t.readSending()}
 	if t.pending != "" {

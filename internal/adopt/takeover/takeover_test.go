@@ -24,7 +24,7 @@ func TestEachRecordGoesToTheRowThatFitsBest(t *testing.T) {
 		"a closer key":           {[][2]fit{{{1, 0}, {1, 0}}, {{1, 5}, {1, 0}}}, "ba"},
 	} {
 		records := &watch.Recent{Records: []*sarama.ConsumerMessage{{Offset: 0}, {Offset: 1}}}
-		pairs := comparison{Options: Options{Records: records}, best: make([]*pair, 2)}
+		pairs := comparison{Records: records, best: make([]*pair, 2)}
 		for i, fits := range c.rows {
 			row := "abc"[i : i+1]
 			pairs.offer(row, []int{0, 1}, func() []source { return nil }, func(old *sarama.ConsumerMessage) *pair {

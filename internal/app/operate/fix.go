@@ -91,7 +91,7 @@ func (s *FixSource) PublishUpdated(ctx context.Context, table router.TableName) 
 	if err != nil {
 		return 0, false, err
 	}
-	q := replay.Request{Selection: outboxread.Selection{Table: table}, From: replay.FromTable}
+	q := replay.Request{Table: table, From: replay.FromTable}
 	rows, err := h.UpdatedRows(ctx, q.Selection)
 	if err != nil {
 		return 0, false, err

@@ -35,7 +35,7 @@ func (s *FixSource) compareLeftovers(
 		before = before.Add(-setup.AuditWait(s.Config))
 	}
 	r, err := h.Verifier(s.Sources).CompareLeftovers(ctx, verify.LeftoverRequest{
-		Table: table, Before: before, LeftoverRound: verify.LeftoverRound{Skip: skip},
+		Table: table, Before: before, Skip: skip,
 	})
 	if err != nil {
 		h.Close()

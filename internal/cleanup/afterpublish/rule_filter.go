@@ -55,7 +55,7 @@ type periodSelector struct {
 
 // newRuleFilter returns the filter for table t. It reads from the server to which w is connected.
 func newRuleFilter(w *writer, t *Table) *ruleFilter {
-	f := &ruleFilter{rowReader: rowReader{w: w, t: t}}
+	f := &ruleFilter{w: w, t: t}
 	// The current rules have no period. If addRules leaves one of them without conditions, that rule matches every row.
 	f.addRules(w.o.Rules, time.Time{}, time.Time{})
 	f.matchesAll = slices.ContainsFunc(f.selectors, func(s periodSelector) bool { return len(s.When)+len(s.WhenNot) == 0 })

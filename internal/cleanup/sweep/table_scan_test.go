@@ -49,7 +49,7 @@ func TestAListThatMayBeWrongIsMadeAgain(t *testing.T) {
 		"a row is gone":        {roundResult{}, []string{"1"}, 1},
 		"a delete was refused": {roundResult{someDeletesRefused: true}, []string{"1", "2"}, 2},
 		"too many rows stay": {
-			roundResult{RoundResult: verify.RoundResult{KeptIDHashes: make([]uint64, verify.MaxKeptIDs)}}, []string{"1", "2"}, 2,
+			roundResult{KeptIDHashes: make([]uint64, verify.MaxKeptIDs)}, []string{"1", "2"}, 2,
 		},
 	} {
 		known, now := tableState{probedRows: pending(1, 2)}, time.Now()
@@ -65,7 +65,7 @@ func TestAListThatMayBeWrongIsMadeAgain(t *testing.T) {
 func TestAPassContinuesAfterARoundThatReachedItsLimit(t *testing.T) {
 	t.Parallel()
 	known, now := tableState{probedRows: pending(1, 2, 3)}, time.Now()
-	compare(&known, now, roundResult{RoundResult: verify.RoundResult{NextKey: json.RawMessage("[2]")}}, "1", "2")
+	compare(&known, now, roundResult{NextKey: json.RawMessage("[2]")}, "1", "2")
 	if round, _ := known.nextRound(now); string(round.AfterKey) != "[2]" || !known.needsComparison(now) {
 		t.Fatalf("the next round is %+v", round)
 	}

@@ -5,7 +5,6 @@ import (
 	"testing"
 
 	"outbox-relay/internal/deadletter"
-	"outbox-relay/relay"
 )
 
 func TestEachExpiredDeadLetterIsCountedOnce(t *testing.T) {
@@ -13,8 +12,8 @@ func TestEachExpiredDeadLetterIsCountedOnce(t *testing.T) {
 	between := func(from, to int) (p pendingRows) {
 		for i := from; i < to; i++ {
 			p.add(&deadletter.Entry{
-				DeadLetterInfo: relay.DeadLetterInfo{Table: "db.t", ID: strconv.Itoa(i)},
-				Location:       deadletter.Location{Offset: int64(i)},
+				Table: "db.t", ID: strconv.Itoa(i),
+				Location: deadletter.Location{Offset: int64(i)},
 			})
 		}
 		return p

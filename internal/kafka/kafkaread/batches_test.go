@@ -79,7 +79,7 @@ func FuzzBatches(f *testing.F) {
 		if slices.ContainsFunc(offsets, func(n int64) bool { return n < part.From || n >= part.End }) {
 			t.Errorf("offsets %v", offsets)
 		}
-		u := &cursor{partitionOf: partitionOf{topic: "t"}, Range: part}
+		u := &cursor{topic: "t", Range: part}
 		reader := fetcher{visit: func(*sarama.ConsumerMessage) error { return nil }}
 		_, _ = reader.readBlocks(blocksOf(records, []*cursor{u}))
 		if e := extentOf(records); e.bytes > len(records) {

@@ -13,7 +13,7 @@ import (
 )
 
 func cursorAt(v *Shared, from, end int64) *cursor {
-	return &cursor{partitionOf: partitionOf{topic: "t"}, Range: Range{From: from, End: end, Shared: v}}
+	return &cursor{topic: "t", From: from, End: end, Shared: v}
 }
 
 // keepResponse adds the offsets 10 to 15, of which 12 and 13 are aborted, and a cut batch.

@@ -27,7 +27,7 @@ func TestBothReadersCountMarkersAndAbortedRecords(t *testing.T) {
 
 	for _, c := range []struct{ from, end, want int64 }{{0, 9, 3}, {1, 9, 2}, {0, 1, 1}, {0, 2, 2}, {2, 9, 1}} {
 		var together, alone int64
-		u := cursor{Range: Range{From: c.from, End: c.end, Unseen: &together}}
+		u := cursor{From: c.from, End: c.end, Unseen: &together}
 		err := new(batches).read(&u, raw, make([]byte, abortedBytes), func(*sarama.ConsumerMessage) error { return nil })
 		if err != nil || together != c.want {
 			t.Errorf("%+v: a shared request counts %d, %v", c, together, err)

@@ -169,7 +169,7 @@ func TestACorrectedRowMustFitTogetherWithTheHeaderOfARepair(t *testing.T) {
 }
 
 func TestOnlyARowThatIsCorrectedAndRoutedGetsARecord(t *testing.T) {
-	s := &unreliableServer{server: server{logged: "1= 2= 3= 4="}}
+	s := &unreliableServer{logged: "1= 2= 3= 4="}
 	r := routingReader(t, s, "orders")
 	count, err := r.CountPoisonRows(t.Context(), new(checkpoint.Checkpoint), alwaysHalts)
 	if err != nil {
@@ -199,7 +199,7 @@ func TestOnlyARowThatIsCorrectedAndRoutedGetsARecord(t *testing.T) {
 // A row that a lookup misses would stay gone, and could be discarded.
 func TestASurveyFindsRowsInEveryBatchAndTableByTheirOwnKey(t *testing.T) {
 	named := func(name poisonrows.Name) poisonrows.Row {
-		return poisonrows.Row{Insert: poisonrows.Insert{Name: name}, State: poisonrows.Gone}
+		return poisonrows.Row{Name: name, State: poisonrows.Gone}
 	}
 	rows := slices.Repeat(poisonrows.Rows{named(poisonrows.Name{Table: "app.a", ID: "9"})}, poisonrows.BatchRows+1)
 	rows = append(rows, named(poisonrows.Name{Table: "app.o", Key: loss.ID("id", "k"), ID: loss.ID("1", "k")}))

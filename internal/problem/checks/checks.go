@@ -82,7 +82,7 @@ type Result struct {
 
 // New returns the result of the named check. subject may be empty.
 func New(state State, name, subject, what string, steps ...problem.Step) Result {
-	return Result{State: state, Problem: problem.Problem{Reason: name, Subject: subject, What: what, Steps: steps}}
+	return Result{State: state, Reason: name, Subject: subject, What: what, Steps: steps}
 }
 
 // Failure returns the result of a check that has failed with err. The result includes any steps that err carries.

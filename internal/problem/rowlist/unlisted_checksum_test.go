@@ -16,7 +16,7 @@ func TestATrailHasAllUnlistedRowsOrNone(t *testing.T) {
 		{"a dismissal 7", "7", "7"},
 	} {
 		list := List{}.With([]Entry{{Table: "t", ID: "listed", Rows: 1}}, time.Now())
-		for _, event := range strings.Fields(c.events) {
+		for event := range strings.FieldsSeq(c.events) {
 			switch event {
 			case "rollback":
 				list[0].Trail = UnlistedChecksum{}

@@ -413,7 +413,7 @@ func TestANewTableIsAuditedFromItsFirstSightDespiteARestart(t *testing.T) {
 	a := New(&Options{Rules: added}, nil, noLosses)
 	a.state.Rules = rules{"a.b": {"r", "c", all}}
 	p := &pass{Auditor: a, previous: a.state}
-	p.storeNewCursors([]*tableWalk{{walkKey: walkKey{column: "id"}, table: table, last: "7"}})
+	p.storeNewCursors([]*tableWalk{{column: "id", table: table, last: "7"}})
 	for _, today := range []rules{added, {"a.b": {"r", "c", all}, "a.n": {"t", "e", all}}} {
 		restarted := New(&Options{Rules: today}, a.State(), noLosses)
 		p = &pass{Auditor: restarted, previous: restarted.state}

@@ -16,7 +16,7 @@ func TestOnlyALongPassWaitsForTheRelayBeforeItReads(t *testing.T) {
 			waited = true
 			return true
 		}})
-		w := &tableWalk{walkKey: walkKey{isAutoIncrement: true}, from: &cursor{After: "1000"}, last: last}
+		w := &tableWalk{isAutoIncrement: true, from: &cursor{After: "1000"}, last: last}
 		p := &pass{Auditor: a, position: new(gtid.Set), executed: new(gtid.Set), walks: []*tableWalk{w}}
 		if err := p.awaitLargeBacklog(t.Context()); err != nil || waited != want {
 			t.Errorf("from id 1000 to %s: waited %t, %v", last, waited, err)

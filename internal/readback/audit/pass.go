@@ -75,8 +75,8 @@ func (a *Auditor) runPass(tailCtx context.Context) (err error) {
 	defer cancel()
 	p := &pass{
 		Auditor: a, skipped: map[rowID]bool{}, schemaErrors: map[rowID]error{},
-		failed:        map[string][]idRange{},
-		insertPairing: insertPairing{idColumns: map[string][]string{}, idColumnsChanged: map[string]bool{}},
+		failed:    map[string][]idRange{},
+		idColumns: map[string][]string{}, idColumnsChanged: map[string]bool{},
 	}
 	a.withLock(func() { p.previous = a.state })
 	p.removedRules = p.findRemovedRules()

@@ -172,8 +172,7 @@ func decodeState(text json.RawMessage, rules map[string]Fingerprint, now time.Ti
 	var in storedState
 	var skips skippedRows
 	if len(text) > 0 && json.Unmarshal(text, &in) != nil {
-		in = storedState{}
-		in.forgottenReason = "earlier rows: its progress in the checkpoint cannot be read"
+		in = storedState{forgottenReason: "earlier rows: its progress in the checkpoint cannot be read"}
 		in.Unknown.add(1, in.forgottenReason, now, now)
 	}
 

@@ -21,7 +21,7 @@ func TestARowInFlightShowsWhyItIsWaiting(t *testing.T) {
 		"no topic":   {topic{}, detailNotMarked},
 	} {
 		j := bareRun(Request{}).newJoiner(t.Context())
-		status, detail := j.explainAbsence(&entry{facts: facts{state: awaitsPolling}}, &c.topic)
+		status, detail := j.explainAbsence(&entry{state: awaitsPolling}, &c.topic)
 		if status != InFlight || !strings.Contains(detail, c.want) {
 			t.Errorf("%s: got %v: %s, want %q", name, status, detail, c.want)
 		}

@@ -15,7 +15,7 @@ func TestAFullFilterRejectsNoRecordOfARow(t *testing.T) {
 	t.Parallel()
 	var f bloomFilter
 	for n := range uint64(fullFilterRows + 100) {
-		row := entry{fingerprint: fingerprint{content: combineHashes(n, 1), identity: combineHashes(n, 2)}}
+		row := entry{content: combineHashes(n, 1), identity: combineHashes(n, 2)}
 		f.add(&row)
 		if !f.mayMatch(&row) {
 			t.Fatalf("the record of row %d is rejected", n)
@@ -71,8 +71,8 @@ func TestAThoroughFilterGrowsWithItsRows(t *testing.T) {
 	t.Parallel()
 	const rows = 2 * fullFilterRows
 	entryOf := func(n uint64) *entry {
-		return &entry{fingerprint: fingerprint{content: combineHashes(n, 1), identity: combineHashes(n, 2),
-			key: combineHashes(n, 3)}}
+		return &entry{content: combineHashes(n, 1), identity: combineHashes(n, 2),
+			key: combineHashes(n, 3)}
 	}
 	f := bloomFilter{isGrowable: true}
 	for n := range uint64(rows) {

@@ -83,7 +83,7 @@ func TestACorrectedRowDoesNotBecomeItsPoisonInsert(t *testing.T) {
 	number := p.tables.numberOf(binlog.TableName{Schema: "a", Name: "b"})
 	p.tables.list[number].usesCommitOrder = true
 
-	p.merge(&entry{kind: kindBinlogRow, facts: facts{routing: isPoison}})
+	p.merge(&entry{kind: kindBinlogRow, routing: isPoison})
 
 	if p.row.status = Missing; !p.row.isRepairable() || p.row.kind != kindTableRow {
 		t.Errorf("a repair would not publish the table's row: %+v", p.row)

@@ -6,7 +6,6 @@ import (
 	"testing"
 	"time"
 
-	"outbox-relay/internal/kafka/kafkaread"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/testkit/sandbox"
 )
@@ -36,17 +35,17 @@ func TestTheLastCommitOfAKeyReplacesTheOthers(t *testing.T) {
 		r, now := v.NewWindow(t.Context(), false, nil).run, time.Now().Unix()*1000
 		r.tables.add("a.b", &table{})
 		r.topics.add("t", &topic{
-			Topic: kafkaread.Topic{Partitions: 1, Compacted: true}, partitions: []partition{{end: 9, recordCount: 1}},
+			Partitions: 1, Compacted: true, partitions: []partition{{end: 9, recordCount: 1}},
 		})
 		add := func(e entry, id int64, transaction string) {
 			e.content, e.identity, e.numericID, e.ids = uint64(id), uint64(id), id, e.ids|hasID
 			r.topics.setGTID(&e, []byte(transaction))
 			sandbox.Require(t, r.store.add(t.Context(), &e))
 		}
-		add(entry{kind: kindBinlogRow, seq: 2, facts: facts{timing: isInInsertOrder}, kafkaMillis: now}, 20, server+":7")
+		add(entry{kind: kindBinlogRow, seq: 2, timing: isInInsertOrder, kafkaMillis: now}, 20, server+":7")
 		add(entry{kind: c.kind, kafkaMillis: now + c.later}, c.id, c.transaction)
 		if c.inTable {
-			add(entry{kind: kindTableRow, seq: 1, facts: facts{timing: isInInsertOrder}, kafkaMillis: now - 60_000}, c.id, "")
+			add(entry{kind: kindTableRow, seq: 1, timing: isInInsertOrder, kafkaMillis: now - 60_000}, c.id, "")
 		}
 		report, err := r.join(t.Context())
 		sandbox.Require(t, err)

@@ -17,9 +17,9 @@ func TestAPendingRowFromBeforeTheStartIsNeverRepairable(t *testing.T) {
 	}{
 		"before the start":     {entry{historyCoverage: rulehistory.BeforeStart}, true, true},
 		"around the start":     {entry{historyCoverage: rulehistory.AroundStart}, true, true},
-		"waiting at the start": {entry{facts: facts{history: mayPredateRelay}}, true, true},
+		"waiting at the start": {entry{history: mayPredateRelay}, true, true},
 		"after the start":      {entry{}, true, false},
-		"named by the operator": {entry{facts: facts{history: mayPredateRelay}, historyCoverage: rulehistory.BeforeStart},
+		"named by the operator": {entry{history: mayPredateRelay, historyCoverage: rulehistory.BeforeStart},
 			false, false},
 	} {
 		for _, losses := range []loss.List{nil, {{Reason: loss.Purged}}} {

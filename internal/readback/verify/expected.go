@@ -264,7 +264,7 @@ func isColumnMismatch(err error) bool {
 // setWithoutRecord resets f to describe a row for which the rules yield no record. why is matchesNoRule or isPoison.
 func (f *expectedRecord) setWithoutRecord(row *outboxread.Row, why routingFacts) {
 	*f = expectedRecord{
-		entry: entry{facts: facts{routing: why}, detail: ErrColumnMismatch.Error(), kafkaMillis: row.Micros / 1000},
+		routing: why, detail: ErrColumnMismatch.Error(), kafkaMillis: row.Micros / 1000,
 	}
 	f.setRow(row)
 }

@@ -22,7 +22,7 @@ func TestWhenASkipExplainsARecordThatDiffers(t *testing.T) {
 		}
 
 		e := entry{kind: kindBinlogRow,
-			facts: facts{history: wasSkippedByOperator, joined: factIf(isPairedWithInsert, c.inTable)}}
+			history: wasSkippedByOperator, joined: factIf(isPairedWithInsert, c.inTable)}
 		if got, _ := r.newJoiner(t.Context()).applyHistory(&e, Different, ""); got != c.want {
 			t.Errorf("%s: got %s", name, got)
 		}

@@ -10,10 +10,10 @@ func TestADeletedRowThatWasSkippedIsNotDifferentFromItsCorrection(t *testing.T) 
 		row  entry
 		want Status
 	}{
-		"skipped and deleted": {entry{kind: kindBinlogRow, facts: facts{history: wasSkippedByOperator}}, Skipped},
-		"in its table":        {entry{kind: kindTableRow, facts: facts{history: wasSkippedByOperator}}, Different},
+		"skipped and deleted": {entry{kind: kindBinlogRow, history: wasSkippedByOperator}, Skipped},
+		"in its table":        {entry{kind: kindTableRow, history: wasSkippedByOperator}, Different},
 		"in the binlog too": {entry{kind: kindBinlogRow,
-			facts: facts{history: wasSkippedByOperator, joined: isPairedWithInsert}}, Different},
+			history: wasSkippedByOperator, joined: isPairedWithInsert}, Different},
 		"not skipped": {entry{kind: kindBinlogRow}, Different},
 	} {
 		if got, _ := j.applyHistory(&c.row, Different, ""); got != c.want {

@@ -361,8 +361,10 @@ func (j *joiner) forwardLastRecord(g *joinGroup) error {
 	} else if g.example != "" {
 		// Store the numbers of rows and records, so that a CrossSourceTally can compare them across all sources. The entry is
 		// only a container: seq has the number of rows, and copies the number of records.
-		count := entry{seq: g.delivered, copies: g.recordCount + g.foreignRecords, detail: g.example}
-		count.content = combineHashes(g.last.content, g.last.owner)
+		count := entry{
+			seq: g.delivered, copies: g.recordCount + g.foreignRecords, detail: g.example,
+			content: combineHashes(g.last.content, g.last.owner),
+		}
 		err = j.report.deliveredCounts.add(j.ctx, 0, 0, &count)
 	}
 

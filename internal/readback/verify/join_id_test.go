@@ -71,7 +71,7 @@ func TestWhatARecordWithItsIDShowsAboutARow(t *testing.T) {
 		"shared ids, another value":  {with{shared, otherValue}, unknown},
 		"shared ids, another schema": {with{shared, otherSchema}, inPartByOwn},
 	} {
-		v := idComparison{facts: facts{ids: hasID}, recordExists: true, hasUnusedRecord: true, sameKey: true, sameValue: true}
+		v := idComparison{ids: hasID, recordExists: true, hasUnusedRecord: true, sameKey: true, sameValue: true}
 		for _, change := range c.changes {
 			change(&v)
 		}

@@ -112,7 +112,7 @@ func (v *Verifier) CompareLeftovers(ctx context.Context, l LeftoverRequest) (*Re
 	own := &leftoverRun{LeftoverRequest: l, skippedRows: outboxread.NewIDSelection(skipped...)}
 	// compareNormalizing may repeat the comparison with normalized JSON, so it takes a function that sets up each run.
 	return compareNormalizing(ctx, func() *run {
-		r := v.newRun(Request{Selection: outboxread.Selection{Table: l.Table}, From: FromTable, StopsAtFirstRecord: true})
+		r := v.newRun(Request{Table: l.Table, From: FromTable, StopsAtFirstRecord: true})
 		r.leftovers, r.store.entries = own, r.newSmallSorter()
 		maps.Copy(r.planner.hints, l.Hints)
 		return r

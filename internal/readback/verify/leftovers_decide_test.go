@@ -78,7 +78,7 @@ func joinLeftover(t *testing.T, changes ...leftoverChange) *Report {
 	rows := &outboxread.Reader{Tables: []outboxread.Table{{Name: name, Policy: outbox.Policy{Swept: c.swept}}}}
 	r := (&Verifier{Rows: rows, Progress: new(outboxread.Progress), TempDir: t.TempDir()}).newRun(Request{})
 	defer r.store.entries.Close()
-	r.leftovers = &leftoverRun{LeftoverRequest: LeftoverRequest{KeepsRowsBeforeStart: c.onlyOwn}}
+	r.leftovers = &leftoverRun{KeepsRowsBeforeStart: c.onlyOwn}
 	number := r.tables.numberOf(name)
 	r.tables.list[number].dueBeforeMillis = c.due
 	r.topics.add("t", &c.topic)

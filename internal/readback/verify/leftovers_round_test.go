@@ -39,7 +39,7 @@ func TestARoundContinuesAfterTheRowsThatStay(t *testing.T) {
 			defer source.Close()
 
 			var got []string
-			l := verify.LeftoverRequest{Before: time.Now(), LeftoverRound: verify.LeftoverRound{Limit: 3}}
+			l := verify.LeftoverRequest{Before: time.Now(), Limit: 3}
 			for range 3 {
 				report, err := source.Verifier([]*config.Config{cfg}).CompareLeftovers(t.Context(), l)
 				s.must(err)

@@ -18,7 +18,6 @@ import (
 	"outbox-relay/internal/deadletter"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
-	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
 	"outbox-relay/internal/repair/fix"
 )
@@ -401,7 +400,7 @@ func (l *life) letterOf(r *lifeRow) *deadletter.Entry {
 
 // statuses returns what verify says, or with an id what trace does.
 func (l *life) statuses(id string) map[string]verify.Status {
-	q := verify.Request{Selection: outboxread.Selection{ID: id}, From: verify.FromAuto, ListedStatuses: verify.Statuses()}
+	q := verify.Request{ID: id, From: verify.FromAuto, ListedStatuses: verify.Statuses()}
 	c, err := lifeSource{w: l.world}.Compare(l.t.Context(), q)
 	l.require(err)
 	defer c.Close()

@@ -62,10 +62,11 @@ func newScene(t *testing.T) *scene {
 	first := time.Now().Add(-sceneRows * time.Minute)
 	for n := range sceneRows {
 		id := strconv.Itoa(n + 1)
-		s.rows = append(s.rows, sceneRow{at: first.Add(time.Duration(n) * time.Minute), sample: sample{
+		s.rows = append(s.rows, sceneRow{
+			at:          first.Add(time.Duration(n) * time.Minute),
 			transaction: n + 1, id: id, ik: id, topic: []string{"a", "b"}[n%2], key: strconv.Itoa(n % 500),
 			value: id + strings.Repeat(".", scenePadding),
-		}})
+		})
 	}
 	for n := range sceneBatch { // unlike Kafka, kfake moves a partition's start past compacted records
 		s.rows[n].key += " once"

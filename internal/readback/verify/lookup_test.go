@@ -208,7 +208,7 @@ func TestRoundsReadAboutTheirOwnRecords(t *testing.T) {
 
 func namedRow(s *scene, n int) Request {
 	named := outboxread.NewIDSelection(loss.Rows{Table: "shop.outbox_0", IDs: loss.NewIDs(s.rows[n].id)})
-	return Request{Selection: outboxread.Selection{IDs: named}, Strict: true, StopsAtFirstRecord: true}
+	return Request{IDs: named, Strict: true, StopsAtFirstRecord: true}
 }
 
 func TestAHaltedRowIsNotLookedForBeforeItsCommit(t *testing.T) {

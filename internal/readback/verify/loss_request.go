@@ -59,7 +59,7 @@ func FindLoss(
 // RequestForLoss returns a request that compares the rows of a possible loss. If the loss lists its rows, the request
 // selects those ids. Otherwise it selects all rows since the start of the loss.
 func RequestForLoss(l loss.Loss) Request {
-	q := Request{Selection: outboxread.Selection{Since: l.Since()}, From: FromAuto, Loss: &l}
+	q := Request{Since: l.Since(), From: FromAuto, Loss: &l}
 	if len(l.Rows) > 0 {
 		q.IDs = outboxread.NewIDSelection(l.Rows...)
 	}

@@ -3,13 +3,12 @@ package verify
 import (
 	"testing"
 
-	"outbox-relay/internal/kafka/kafkaread"
 	"outbox-relay/internal/table/rulehistory"
 )
 
 func TestATruncationRevivesNoRowThatWasLeftOut(t *testing.T) {
 	j := bareRun(Request{}).newJoiner(t.Context())
-	j.topics.list = []*topic{{name: "orders", Topic: kafkaread.Topic{Partitions: 1}}, {name: "obsolete"}}
+	j.topics.list = []*topic{{name: "orders", Partitions: 1}, {name: "obsolete"}}
 
 	for name, c := range map[string]struct {
 		change   func(*entry)

@@ -4,7 +4,6 @@ import (
 	"testing"
 	"time"
 
-	"outbox-relay/internal/kafka/kafkaread"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/testkit/sandbox"
 )
@@ -25,7 +24,7 @@ func TestNewPartitionsDoNotMakeCompactedRowsMissing(t *testing.T) {
 		r := v.NewWindow(t.Context(), false, nil).run
 		r.tables.add("a.b", &table{})
 		r.topics.add("t", &topic{
-			Topic:      kafkaread.Topic{Partitions: 2, Compacted: true},
+			Partitions: 2, Compacted: true,
 			partitions: []partition{{end: 9, recordCount: 1}, {end: 1, recordCount: 1}},
 		})
 		now := time.Now().UnixMilli()
@@ -36,7 +35,7 @@ func TestNewPartitionsDoNotMakeCompactedRowsMissing(t *testing.T) {
 			e.ids |= hasID
 			sandbox.Require(t, r.store.add(t.Context(), &e))
 		}
-		add(entry{kind: kindTableRow, facts: facts{timing: isInInsertOrder}, partition: 1}, 20)
+		add(entry{kind: kindTableRow, timing: isInInsertOrder, partition: 1}, 20)
 		for n, id := range c.ids {
 			add(entry{kind: kindRecord, at: recordLocation{partition: int32(n)}}, id)
 		}

@@ -99,7 +99,7 @@ func (o *Offline) addRows(ctx context.Context, r *run) error {
 
 func (o *Offline) addRecords(ctx context.Context, r *run) (err error) {
 	for _, name := range r.DeadLetterTopics {
-		t := &topic{name: name, holdsDeadLetters: true, Topic: kafkaread.Topic{Partitions: 1}}
+		t := &topic{name: name, holdsDeadLetters: true, Partitions: 1}
 		r.topics.add(name, t)
 		r.poisonRows.loadDeadLetterStates(ctx, t)
 	}

@@ -63,7 +63,7 @@ func TestANewerValueThatRacesWithARepairStaysLast(t *testing.T) {
 	race()
 
 	r := (&Verifier{Rows: new(outboxread.Reader), Cluster: cluster, Kafka: o}).newRun(Request{})
-	r.topics.add(name, &topic{Topic: kafkaread.Topic{Partitions: 1}, name: name, partitions: make([]partition, 1)})
+	r.topics.add(name, &topic{Partitions: 1, name: name, partitions: make([]partition, 1)})
 	guard := r.newKeyGuard()
 	guard.publisher = racingPublisher{start(), race}
 	for _, rec := range []*router.Record{record("a", "old"), record("b", "old")} {

@@ -48,8 +48,8 @@ func TestARowThatIsCompactedDuringTheReadIsNotMissing(t *testing.T) {
 	r.store.rowCount = 1
 	r.tables.add("a.b", &table{})
 	r.topics.add(name, &topic{name: name})
-	row := entry{kind: kindBinlogRow, facts: facts{ids: hasID}, kafkaMillis: written.UnixMilli()}
-	row.key = r.builder.hasher.entryOf(&router.Record{Topic: name, Key: []byte("k")}).key
+	row := entry{kind: kindBinlogRow, ids: hasID, kafkaMillis: written.UnixMilli(),
+		key: r.builder.hasher.entryOf(&router.Record{Topic: name, Key: []byte("k")}).key}
 	sandbox.Require(t, r.store.add(ctx, &row))
 	sandbox.Require(t, r.records.readTopics(ctx, func(topics []*topic) rangeChooser {
 		parts := w.rangesToRead(ctx, topics, ReadBounds{Since: time.Unix(0, 0)})

@@ -16,7 +16,7 @@ func TestARowWaitsIfAnyVersionOfTheRulesSendsItToAStalledTopic(t *testing.T) {
 		Through: read, Waiting: []checkpoint.WaitingTopics{{Topics: []string{"oder", ""}}},
 	}}
 	sentTo := func(topic string) expectedRecord { return expectedRecord{rec: router.Record{Topic: topic}} }
-	ignored := expectedRecord{entry: entry{facts: facts{routing: matchesNoRule}}}
+	ignored := expectedRecord{routing: matchesNoRule}
 
 	for name, c := range map[string]struct {
 		today, earlier expectedRecord

@@ -106,7 +106,7 @@ func (v *Verifier) NewWindow(ctx context.Context, moved bool, history *rulehisto
 
 	// Rows.Binlog is nil in poll mode.
 	polls := v.Rows.Binlog == nil
-	w := &Window{windowParams: windowParams{verifier: r.Verifier, oldestMillis: math.MaxInt64},
+	w := &Window{verifier: r.Verifier, oldestMillis: math.MaxInt64,
 		run: r, add: r.rowAdder(ctx)}
 
 	// The audit runs inside the relay, so a Window uses a fixed-size filter and small sorters.

@@ -6,7 +6,6 @@ import (
 
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/problem/rowlist"
-	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
 	"outbox-relay/router"
 )
@@ -76,7 +75,7 @@ func (pr *problemRun) isLongListRepaired(ctx context.Context, list *rowlist.Tabl
 	}
 
 	r, err := pr.compare(ctx, verify.Request{
-		Selection: outboxread.Selection{Table: table}, From: verify.FromTable, ListedStatuses: verify.Statuses(),
+		Table: table, From: verify.FromTable, ListedStatuses: verify.Statuses(),
 	})
 	if err != nil {
 		return false

@@ -85,8 +85,9 @@ func TestWhatIsDoneWithARowThatKafkaLacks(t *testing.T) {
 		}
 
 		got := row.classify(e, e, c.named, c.premature)
-		p := deadLetterPlan{states: map[deadletter.Location]rowState{e.Location: got}, giveUp: true}
-		p.rows = tableRows{rowIDOf(e): row}
+		p := deadLetterPlan{
+			states: map[deadletter.Location]rowState{e.Location: got}, giveUp: true, rows: tableRows{rowIDOf(e): row},
+		}
 		if r := p.repairOptionsFor(e); got != c.want || r.GiveUp != c.mayGiveUp {
 			t.Errorf("%s: got %d and %+v", name, got, r)
 		}
@@ -146,8 +147,7 @@ func TestWhenARowMayStandInForADeadLetter(t *testing.T) {
 		"a shared id":      {row: tableRow{findingCount: 2}, complete: true, want: rowIDReused},
 		"perhaps newer":    {row: tableRow{findingCount: 1}, complete: true, rewritten: true, want: rowIDReused},
 	} {
-		e := deadletter.Entry{Key: "k"}
-		e.Topic = "t"
+		e := deadletter.Entry{Key: "k", Topic: "t"}
 		if !c.complete {
 			e.Unpublishable = io.EOF
 		}

@@ -61,7 +61,7 @@ type halt struct {
 
 func poisonAt(id string) halt {
 	return halt{
-		HaltStatus: relay.HaltStatus{GTID: "g", Position: "g#" + id, Table: "app.o", ID: id}, code: problem.PoisonRow,
+		GTID: "g", Position: "g#" + id, Table: "app.o", ID: id, code: problem.PoisonRow,
 	}
 }
 

@@ -154,7 +154,7 @@ func TestALossThatIsGoneFromTheListIsClosedOnlyIfThatIsStored(t *testing.T) {
 
 func TestWhatEndsAHalt(t *testing.T) {
 	halted := func(code problem.Code, reason loss.Reason) []halt {
-		return []halt{{HaltStatus: relay.HaltStatus{Position: "1-9", Loss: string(reason)}, code: code}}
+		return []halt{{Position: "1-9", Loss: string(reason), code: code}}
 	}
 	continues := outcome{did: "skip 1-9, publish 1, dismiss", closed: true}
 	waiting := poisonAt("1")

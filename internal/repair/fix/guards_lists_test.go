@@ -110,7 +110,7 @@ func (r agreeingRelay) Dismiss(context.Context, string) error {
 
 func TestWhichListedRowsEndWithAHalt(t *testing.T) {
 	row := func(table, key string) poisonrows.Rows {
-		return poisonrows.Rows{{Insert: poisonrows.Insert{Name: poisonrows.Name{Table: table, Key: key, ID: "7"}}}}
+		return poisonrows.Rows{{Table: table, Key: key, ID: "7"}}
 	}
 	otherKey := func(w *trial) { w.stored.Skipped[0].Key = []string{"n"} }
 	elsewhere := listOf("7")

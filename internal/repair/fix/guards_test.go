@@ -76,7 +76,7 @@ func TestGuardsOfANotice(t *testing.T) {
 
 func TestGuardsOfASkip(t *testing.T) {
 	purge := func(w *trial) {
-		w.halts = []halt{{HaltStatus: relay.HaltStatus{Position: "p", Loss: string(loss.Purged)}, code: problem.BinlogPurged}}
+		w.halts = []halt{{Position: "p", Loss: string(loss.Purged), code: problem.BinlogPurged}}
 	}
 	other := func(w *trial) {
 		purge(w)

@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"outbox-relay/internal/problem"
-	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay"
@@ -66,7 +65,7 @@ func (pr *problemRun) resolvePendingRows(ctx context.Context) error {
 	// publishAndVerify compares the unmarked rows with Kafka, and marks the delivered rows. For "fix ID" it first
 	// publishes the missing rows, once the operator has confirmed the plan. Strict then makes a row count as missing even
 	// if the relay has left it out on purpose.
-	q := verify.Request{Selection: outboxread.Selection{Table: table}, From: verify.FromTable}
+	q := verify.Request{Table: table, From: verify.FromTable}
 	q.OnlyUnmarked, q.Strict = true, !pr.isCleanupOnly()
 
 	found, err := pr.publishAndVerify(ctx, q)

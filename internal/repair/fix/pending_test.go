@@ -26,7 +26,7 @@ func (w *world) CompareLeftovers(context.Context, router.TableName, *outboxread.
 	if len(w.stored.Losses) > 0 {
 		return nil, cleanup.ErrBlocked
 	}
-	return &leftovers{comparison: comparison{w: w, totals: w.totals}, left: w.rounds[0]}, nil
+	return &leftovers{w: w, totals: w.totals, left: w.rounds[0]}, nil
 }
 
 func (l *leftovers) Remaining() verify.RemainingRows { return l.left }

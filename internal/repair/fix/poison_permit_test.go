@@ -42,7 +42,7 @@ func deployed(letters string) *world {
 		if letter == 'l' {
 			h.PoisonReason = "too_large"
 		} else {
-			insert := poisonrows.Insert{Name: poisonrows.Name{Table: h.Table, ID: h.ID}, GTID: h.GTID, Reason: "null_key"}
+			insert := poisonrows.Insert{Table: h.Table, ID: h.ID, GTID: h.GTID, Reason: "null_key"}
 			state := map[rune]poisonrows.State{
 				'c': poisonrows.Corrected, 'b': poisonrows.StillPoison, 'g': poisonrows.Gone,
 			}[letter]

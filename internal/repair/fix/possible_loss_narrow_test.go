@@ -42,7 +42,7 @@ func TestOnlyProvenRowsLeaveALoss(t *testing.T) {
 		named := []loss.Rows{{Table: "app.o", IDs: loss.NewIDs("1", "2", "3")}}
 		w.stored.Losses = loss.List{}.Add(loss.Loss{Reason: loss.Audit, Rows: named}, time.Now())
 
-		job := Job{Request: Request{DryRun: c.dryRun}, Relay: w, Source: w}
+		job := Job{DryRun: c.dryRun, Relay: w, Source: w}
 		job.closeAuditLosses(t.Context())
 		if left := w.stored.Losses[0].Rows[0].IDs.String(); left != c.left {
 			t.Errorf("%s: the loss names %s, want %s", name, left, c.left)

@@ -242,7 +242,7 @@ func (pr *problemRun) reusedIDRisk(ctx context.Context, rows []verify.Finding) (
 // strict, so a row counts as missing even if the relay has left it out on purpose.
 func requestByIDs(rows ...loss.Rows) verify.Request {
 	return verify.Request{
-		Selection: outboxread.Selection{IDs: outboxread.NewIDSelection(rows...)}, From: verify.FromTable, Strict: true,
+		IDs: outboxread.NewIDSelection(rows...), From: verify.FromTable, Strict: true,
 	}
 }
 

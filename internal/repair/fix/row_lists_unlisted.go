@@ -195,7 +195,7 @@ func (j *Job) searchUnlisted(
 	}
 
 	q := verify.Request{
-		Selection: outboxread.Selection{Table: table}, From: verify.FromTable, ListedStatuses: verify.Statuses(),
+		Table: table, From: verify.FromTable, ListedStatuses: verify.Statuses(),
 	}
 	idRange := list.Trail.Span()
 	// Wide says that the range may include ids which were never on the list.

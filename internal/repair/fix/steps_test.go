@@ -165,7 +165,7 @@ func TestAnUncorrectedRowKeepsTheStepThatCorrectsIt(t *testing.T) {
 			ID: "a-1", Code: problem.PoisonRow, Reason: c.reason, Rows: problem.Rows{FirstIDs: []string{"7"}},
 			Steps: problem.Steps{problem.Do("change the rule"), problem.Run(problem.GiveUp, "run", "outbox-relay skip")},
 		}.WithFix(strings.Clone)
-		in := problemRun{Job: &Job{Request: Request{ID: p.ID}}, problem: p}
+		in := problemRun{Job: &Job{ID: p.ID}, problem: p}
 
 		got := in.nextSteps(&openError{steps: p.Steps})
 		hasText := func(s problem.Step, text string) bool { return s.Text == text }

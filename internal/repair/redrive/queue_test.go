@@ -43,7 +43,7 @@ func newFixtureOn(t *testing.T, k *sandbox.Kafka, kinds string) *fixture {
 	topic := k.NewTopic(t, 1, nil)
 	f := &fixture{t: t, target: k.NewTopic(t, 1, nil)}
 	f.o = redrive.Options{
-		Kafka: kafka.Options{Brokers: k.Addrs()}, Options: deadletter.Options{Relay: topic, Topic: topic},
+		Kafka: kafka.Options{Brokers: k.Addrs()}, Relay: topic, Topic: topic,
 	}
 	f.append(kinds)
 	return f

@@ -40,7 +40,7 @@ func takeTopics(s *selector, topics ...string) (err error) {
 }
 
 func TestWhereRowsAreReadFrom(t *testing.T) {
-	where := Request{Selection: outboxread.Selection{Where: "id = 1"}}
+	where := Request{Where: "id = 1"}
 	for name, c := range map[string]struct {
 		q     Request
 		polls bool
@@ -142,7 +142,7 @@ func TestTooManyTopicsAreRefused(t *testing.T) {
 
 func TestAbsentIDsMakeAReplayIncomplete(t *testing.T) {
 	named := outboxread.NewIDSelection(loss.Rows{IDs: loss.NewIDs("1", "2", "3")})
-	s := selectorOf(t, Request{Selection: outboxread.Selection{IDs: named}}, false)
+	s := selectorOf(t, Request{IDs: named}, false)
 	takeTopics(s, "a")
 	s.finish()
 	wantWarning(t, s.result, "2 of the ids match no row of the table", true)
@@ -159,7 +159,7 @@ func TestDeletedRowsMustBeAccepted(t *testing.T) {
 	deletes := outbox.Policy{Action: outbox.Delete}
 	keepsADay := outbox.Policy{Action: outbox.Mark, Retention: 24 * time.Hour}
 	since := func(age time.Duration) Request {
-		return Request{Selection: outboxread.Selection{Since: time.Now().Add(-age)}}
+		return Request{Since: time.Now().Add(-age)}
 	}
 	for name, c := range map[string]struct {
 		policy     outbox.Policy
@@ -169,8 +169,8 @@ func TestDeletedRowsMustBeAccepted(t *testing.T) {
 	}{
 		"deleted":              {deletes, since(time.Hour), "--from table", true},
 		"accepted":             {deletes, Request{From: FromTable}, "has deleted", false},
-		"--where under mark":   {keepsADay, Request{Selection: outboxread.Selection{Where: "1"}}, "--from binlog", false},
-		"--where for one id":   {deletes, Request{Selection: outboxread.Selection{Where: "id = 1"}}, "", false},
+		"--where under mark":   {keepsADay, Request{Where: "1"}, "--from binlog", false},
+		"--where for one id":   {deletes, Request{Where: "id = 1"}, "", false},
 		"within the delay":     {outbox.Policy{Action: outbox.Delete, Delay: 2 * time.Hour}, since(time.Hour), "", false},
 		"within the retention": {keepsADay, since(time.Hour), "", false},
 		"beyond the retention": {keepsADay, since(48 * time.Hour), "--from table", true},
@@ -191,7 +191,7 @@ func TestTheBinlogTakesOnlyAnEquality(t *testing.T) {
 		"k = 17 OR TRUE": "", "k = other": "", "k > 17": "", "k = -1": "", "k = ''": "", "TRUE": "", "k = 1.5": "",
 	} {
 		var got string
-		q := Request{Selection: outboxread.Selection{Where: where}, From: FromBinlog}
+		q := Request{Where: where, From: FromBinlog}
 		if s, err := newSelector(q, false); err == nil {
 			got = s.IDColumn + " " + s.ID
 		}
@@ -217,7 +217,7 @@ func TestRowsOfDoubtfulTimeAreLeftOutAndReported(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			table := &outboxread.Table{Policy: outbox.Policy{Action: outbox.Mark}}
-			s := selectorOf(t, Request{Selection: outboxread.Selection{TimeColumn: c.column}}, true)
+			s := selectorOf(t, Request{TimeColumn: c.column}, true)
 			s.beginTable(table)
 			for _, doubt := range c.rows {
 				if got := s.inRange(table, &outboxread.Row{TimeMatch: doubt}); got != (doubt == certain) {

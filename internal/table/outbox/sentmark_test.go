@@ -11,7 +11,7 @@ func TestWhichRowsATableCallsSent(t *testing.T) {
 	t.Parallel()
 	type columns = []catalog.Column
 	column := func(name string, kind event.ColumnType, initial string) catalog.Column {
-		return catalog.Column{Column: event.Column{Name: name, Type: kind, Meta: 1, Nullable: true}, Default: initial}
+		return catalog.Column{Name: name, Type: kind, Meta: 1, Nullable: true, Default: initial}
 	}
 	enum := func(name, initial string) catalog.Column {
 		c := column(name, event.ColumnEnum, initial)

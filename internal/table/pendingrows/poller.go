@@ -406,10 +406,9 @@ func (p *Poller) scan(ctx context.Context, t *table) error {
 	}
 
 	s := scanner{
-		conn: p.conn, table: t, keys: p.keys,
+		conn: p.conn, table: t, keys: p.keys, stillDraining: stillDraining,
 		availabilitySQL: t.layout.availabilitySQL(p.token), wantRows: max(scanRows/len(p.tables), 100),
 	}
-	s.stillDraining = stillDraining
 	s.aside, s.disowned = p.asideClaims(t)
 	result, err := s.run(ctx)
 	if err != nil {

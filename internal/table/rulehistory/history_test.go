@@ -137,8 +137,7 @@ func TestAnAbsentOrDamagedHistoryIsNoFirstStart(t *testing.T) {
 
 func TestRowsBeforeAMoveAreInTheOtherCluster(t *testing.T) {
 	t.Parallel()
-	r := relay{t: t}
-	r.KafkaCluster = "old"
+	r := relay{t: t, KafkaCluster: "old"}
 	r.claim(10, 10, "a.b", "topic")
 	r.claim(20, 20, "a.b", "topic")
 	r.KafkaCluster = "new"

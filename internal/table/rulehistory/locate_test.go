@@ -31,7 +31,7 @@ func TestWhichRowsMayBeOlderThanTheFirstStart(t *testing.T) {
 	} {
 		start := minute(0).UnixMilli()
 		h := History{Periods: []Period{{Rules: Rules{{Table: "a.b"}}}}, Starts: []Start{{
-			Boundary: Boundary{At: start, EarliestAt: start}, Tables: []string{"a.b"}, Polled: true,
+			At: start, EarliestAt: start, Tables: []string{"a.b"}, Polled: true,
 			Contents: map[string]Content{"a.b": c.content},
 		}}}
 

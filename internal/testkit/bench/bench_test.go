@@ -48,7 +48,7 @@ func run(rate, cpu float64, first time.Duration, peak int64) drainRun {
 	for n := range int64(10) {
 		p.samples = append(p.samples, sample{first + d*time.Duration(n+1)/10, (n + 1) * 100})
 	}
-	return drainRun{Rows: 1000, usage: usage{Wall: p.Last, CPU: p.CPULast, Peak: peak}, progress: p}
+	return drainRun{Rows: 1000, Wall: p.Last, CPU: p.CPULast, Peak: peak, progress: p}
 }
 
 func TestDrainJudgesEachTarget(t *testing.T) {
@@ -56,7 +56,7 @@ func TestDrainJudgesEachTarget(t *testing.T) {
 	others := map[string][]drainRun{
 		"baseline":       {run(25_000, 40, 400*time.Millisecond, 100<<20)},
 		"debezium-tuned": {run(10_000, 200, 12*time.Second, 1000<<20)},
-		"packets":        {{Rows: 1000, Seconds: 0.002, usage: usage{CPU: time.Millisecond}}},
+		"packets":        {{Rows: 1000, Seconds: 0.002, CPU: time.Millisecond}},
 		"producer":       {run(400_000, 2, time.Second, 1)},
 	}
 	for _, c := range []struct {

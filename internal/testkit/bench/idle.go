@@ -13,7 +13,7 @@ const wantIdle = 0.2
 
 // idleCommand measures what those that follow a binlog take while nothing is written.
 func idleCommand(ctx context.Context, o global, args []string) ([]*table, error) {
-	f := latencyFlags{global: o, phases: phases{rate: 100, warm: time.Second, length: 2 * time.Second}}
+	f := latencyFlags{global: o, rate: 100, warm: time.Second, length: 2 * time.Second}
 	var length time.Duration
 	flags := flag.NewFlagSet("idle", flag.ContinueOnError)
 	flags.DurationVar(&length, "length", o.choose(60*time.Second, 15*time.Second), "how long each is measured")

@@ -195,7 +195,7 @@ func (s *servers) compiled() (sum time.Duration) {
 // Their compilers would otherwise take half of the machine from whoever is measured first. c may be nil.
 func (s *servers) untilCompiled(c *child, load func() error) error {
 	const most, little = 2 * time.Minute, 0.1 // cores
-	java := &servers{State: State{Pids: s.Pids}}
+	java := &servers{Pids: s.Pids}
 	if c != nil {
 		java.Pids = append([]int{c.process.Pid()}, s.Pids...)
 	}

@@ -66,7 +66,7 @@ func TestContestantsAndReadersOnRealServers(t *testing.T) {
 	t.Run("decoders", func(t *testing.T) { decodeBoth(t, s, int(want.Rows)) })
 	t.Run("cleanup", func(t *testing.T) { // last, because it replaces the backlog
 		small := cleanupFlags{
-			drainFlags:  drainFlags{workload: "mixed", program: f.program, rows: 500, rounds: 1},
+			workload: "mixed", program: f.program, rows: 500, rounds: 1,
 			contestants: "production,job-minimal", commits: true,
 		}
 		table, err := small.measure(ctx, s)

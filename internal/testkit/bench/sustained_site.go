@@ -116,7 +116,7 @@ func (x *sustainedSite) attempt(ctx context.Context, o offer, counted time.Durat
 	}
 
 	// An idle Debezium polls, and InnoDB purges the rows later. Neither must slow the next contestant.
-	mysql := &servers{State: State{Pids: []int{x.s.mysql.Pid()}}}
+	mysql := &servers{Pids: []int{x.s.mysql.Pid()}}
 	return a, errors.Join(x.s.tellDebezium(ctx, "pause"), mysql.rest(ctx))
 }
 

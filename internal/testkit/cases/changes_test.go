@@ -71,16 +71,14 @@ func swapped(triggers bool) func(*site) {
 		var all sync.WaitGroup
 		for w := range writers {
 			c := s.connect(s.mysql, s.db)
-			all.Add(1)
-			go func() { // ends when its rows are written
-				defer all.Done()
+			all.Go(func() { // ends when its rows are written
 				for i := range rows {
 					if _, err := c.Execute(fmt.Sprintf("INSERT INTO o(aggregate_id, payload) VALUES ('w%d', '%d')", w, i)); err != nil {
 						s.Error(err)
 						return
 					}
 				}
-			}()
+			})
 		}
 		for round := range 3 {
 			s.exec("CREATE TABLE _o_new LIKE o", fmt.Sprintf("ALTER TABLE _o_new ADD c%d VARCHAR(30) DEFAULT 'w9' FIRST", round))

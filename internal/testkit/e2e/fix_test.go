@@ -65,7 +65,7 @@ func (s fixSite) write(statements string) {
 
 // rowsOf returns an INSERT into plain_1 for each letter. A capital one is a row without a key, which is poison.
 func rowsOf(letters string) (statements string) {
-	for _, letter := range strings.Split(letters, "") {
+	for letter := range strings.SplitSeq(letters, "") {
 		if value := strings.ToLower(letter); value != letter {
 			statements += "INSERT INTO plain_1 (k, v) VALUES (NULL, '" + value + "');"
 		} else {

@@ -59,7 +59,7 @@ func TestRedriveDeletesNoRowWhenTheTopicIsRefilledDuringItsRun(t *testing.T) {
 			})
 			sandbox.Require(t, err)
 			q, err := redrive.Open(ctx, redrive.Options{
-				Kafka: setup.KafkaOptions(cfg), Options: deadletter.Options{Relay: cfg.Name, Topic: topic},
+				Kafka: setup.KafkaOptions(cfg), Relay: cfg.Name, Topic: topic,
 			})
 			sandbox.Require(t, err)
 			defer q.Close()

@@ -145,8 +145,7 @@ func (s *Shards) Command(ctx context.Context, args ...string) (code int, out str
 	}
 	c := exec.CommandContext(ctx, binary, append(args, "--config", filepath.Join(s.Dir, fmt.Sprintf("relay-%d.yaml", len(s.relays))))...)
 	text, err := c.CombinedOutput()
-	var ended *exec.ExitError
-	if errors.As(err, &ended) {
+	if _, ok := errors.AsType[*exec.ExitError](err); ok {
 		err = nil
 	}
 	return c.ProcessState.ExitCode(), string(text), err

@@ -113,8 +113,7 @@ func findMySQL(ctx context.Context, version string, say func(string)) (*mysqlPro
 		if ctx.Err() != nil {
 			return nil, "", err
 		}
-		var m *MissingError
-		if errors.As(err, &m) {
+		if m, ok := errors.AsType[*MissingError](err); ok {
 			lacks = append(lacks, "source "+source.name+" needs "+m.Need)
 			continue
 		}

@@ -159,8 +159,7 @@ func (m *MySQL) scan(ctx context.Context, query string, into ...any) error {
 
 // codeOf is the number of an error of the server, 0 for others.
 func codeOf(err error) uint16 {
-	var my *mysql.MySQLError
-	if errors.As(err, &my) {
+	if my, ok := errors.AsType[*mysql.MySQLError](err); ok {
 		return my.Number
 	}
 	return 0

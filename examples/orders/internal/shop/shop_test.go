@@ -18,7 +18,7 @@ import (
 func TestRefundWithoutABookedChargeReachesOnlyTheProvider(t *testing.T) {
 	open := func(role Role) *service {
 		return &service{
-			Config: Config{Role: role}, metrics: newMetrics(), mux: http.NewServeMux(), handlers: map[string]inbox.Handler{},
+			Role: role, metrics: newMetrics(), mux: http.NewServeMux(), handlers: map[string]inbox.Handler{},
 			operations: map[string]saga.Operation{},
 			db:         kittest.DB(t, func(ctx context.Context, db *sql.DB) error { return CreateTables(ctx, db, role) }),
 		}
