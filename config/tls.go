@@ -85,14 +85,14 @@ func (t TLS) Config(host string) (*tls.Config, error) {
 	case TLSVerifyCA:
 		// The standard check cannot leave out the host name alone, so it is
 		// switched off and the chain is verified here.
-		c.InsecureSkipVerify = true
+		c.InsecureSkipVerify = true //nolint:gosec // VerifyConnection checks the chain
 		roots := c.RootCAs
 		c.VerifyConnection = func(s tls.ConnectionState) error { return verifyChain(s, roots) }
 	case TLSPreferred:
-		c.InsecureSkipVerify = true
+		c.InsecureSkipVerify = true //nolint:gosec // this mode only encrypts
 		c.CipherSuites = suitesWithRSA()
 	default:
-		c.InsecureSkipVerify = true
+		c.InsecureSkipVerify = true //nolint:gosec // this mode only encrypts
 	}
 	return c, nil
 }
