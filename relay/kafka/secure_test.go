@@ -158,12 +158,11 @@ func waysIn(t *testing.T, g *guarded) {
 			want: "the Kafka broker at ADDR requires a login on this port, or closed the connection for another reason; " +
 				"set kafka.sasl, or see the broker's log"},
 		"expired token": {listener: "LOGIN", sasl: login("oauthbearer", "", old),
-			want: `the Kafka broker at ADDR refuses the token of kafka.sasl, which has expired at TIME: Authentication ` +
-				`failed during authentication due to invalid credentials with SASL mechanism OAUTHBEARER; ` +
-				`check the token's source`},
+			want: `the Kafka broker at ADDR refuses the token of kafka.sasl, which has expired at TIME: ` +
+				`{"status":"invalid_token"}; check the token's source`},
 		"something that is no token": {listener: "LOGIN", sasl: login("oauthbearer", "", "nonsense"),
-			want: `the Kafka broker at ADDR refuses the token of kafka.sasl: Authentication failed during authentication ` +
-				`due to invalid credentials with SASL mechanism OAUTHBEARER; check the token's source`},
+			want: `the Kafka broker at ADDR refuses the token of kafka.sasl: {"status":"invalid_token"}; ` +
+				`check the token's source`},
 		"a secret that cannot be had": {listener: "LOGIN", sasl: kafka.SASL{Mechanism: "plain", User: "relay", Secret: broken},
 			want: "connecting to the Kafka broker at ADDR: the secret cannot be read: running the password command vault: exit status 2; check kafka.sasl.password_file and kafka.sasl.password_command"},
 		"a file that cannot be read": {listener: "TLS", tls: func(string) (*tls.Config, error) { _, err := os.ReadFile("/no/such/file"); return nil, err },
