@@ -148,7 +148,11 @@ func (c *Checkpoint) version() int {
 // hasSharedLayouts reports whether the remembered columns are in the compact form, an object with these keys.
 // Older relays read only the other form, an array.
 func hasSharedLayouts(columns json.RawMessage) bool {
-	var compact struct{ Since, Layouts, Tables json.RawMessage }
+	var compact struct {
+		Since   json.RawMessage `json:"since"`
+		Layouts json.RawMessage `json:"layouts"`
+		Tables  json.RawMessage `json:"tables"`
+	}
 	return bytes.HasPrefix(bytes.TrimSpace(columns), []byte("{")) &&
 		json.Unmarshal(columns, &compact) == nil && len(compact.Since)+len(compact.Layouts)+len(compact.Tables) > 0
 }

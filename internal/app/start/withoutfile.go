@@ -98,7 +98,11 @@ func findUnused(ctx context.Context, cfg *config.Config, f setup.RunOptions) (*c
 
 // readUnderItsName returns the checkpoint in a file, whichever relay has saved it, or nil.
 func readUnderItsName(path string) *checkpoint.Checkpoint {
-	var stored struct{ Checkpoint struct{ Name string } }
+	var stored struct {
+		Checkpoint struct {
+			Name string `json:"name"`
+		} `json:"checkpoint"`
+	}
 	text, _ := os.ReadFile(path) // Read fails too
 	_ = json.Unmarshal(text, &stored)
 	c, _ := filestore.Read(path, stored.Checkpoint.Name)

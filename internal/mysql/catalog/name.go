@@ -6,8 +6,11 @@ import (
 	"outbox-relay/binlog/wildcard"
 )
 
-// TableName names a table as MySQL does, without quotes.
-type TableName struct{ Schema, Name string }
+// TableName names a table as MySQL does, without quotes. Checkpoints store its JSON form.
+type TableName struct {
+	Schema string `json:"Schema"`
+	Name   string `json:"Name"`
+}
 
 func (t TableName) String() string { return t.Schema + "." + t.Name }
 
