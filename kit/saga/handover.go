@@ -42,7 +42,7 @@ func (o *Orchestrator) storeReply(ctx context.Context, tx *sql.Tx, r reply) erro
 		(saga, correlation_id, action, outcome, compensated, result, reason, updated_at)
 		VALUES (?, '', ?, 'NONE', FALSE, ?, `+sqlutil.Literal(r.CorrelationID)+`, UTC_TIMESTAMP(6))
 		ON DUPLICATE KEY UPDATE updated_at = UTC_TIMESTAMP(6)`,
-		r.Saga, fmt.Sprintf("%x", sha256.Sum256(text)), jsonColumn(text))
+		r.Saga, replyDigest(text), jsonColumn(text))
 	if sqlutil.IsUnavailable(err) {
 		o.config.Logger.Warn("cannot store the reply for another orchestrator; create the table saga_barriers",
 			"saga", r.Saga, "correlation_id", r.CorrelationID, "error", err)
@@ -50,6 +50,9 @@ func (o *Orchestrator) storeReply(ctx context.Context, tx *sql.Tx, r reply) erro
 	}
 	return err
 }
+
+// replyDigest returns the key of a stored reply. It depends only on the reply's JSON, so a resend is stored only once.
+func replyDigest(text []byte) string { return fmt.Sprintf("%x", sha256.Sum256(text)) }
 
 type storedReply struct {
 	reply
