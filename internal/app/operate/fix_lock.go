@@ -13,14 +13,13 @@ import (
 // for it, because the server may not know yet that a killed fix is gone.
 func (s *FixSource) WithLock(ctx context.Context, work func() error) error {
 	cfg := s.Config
-	name := sha256.Sum256([]byte(cfg.Name))
 	var result error
 	err := setup.OnSource(ctx, cfg, func(c *binlog.Conn, _ binlog.Login) error {
 		const idle = "SET SESSION wait_timeout = 86400"
 		if _, err := c.Rows(ctx, setup.ReadTimeout, idle); err != nil {
 			return err
 		}
-		held, err := c.Query(ctx, setup.ReadTimeout, fmt.Sprintf("SELECT GET_LOCK('outbox-fix/%x', 1)", name[:16]))
+		held, err := c.Query(ctx, setup.ReadTimeout, "SELECT GET_LOCK('"+fixLockName(cfg.Name)+"', 1)")
 		switch {
 		case err != nil:
 			return err
@@ -35,4 +34,10 @@ func (s *FixSource) WithLock(ctx context.Context, work func() error) error {
 		return fmt.Errorf("cannot check whether another fix is running: %w", err)
 	}
 	return result
+}
+
+// fixLockName returns the name of the lock that lets only one fix of a relay run at a time.
+func fixLockName(relayName string) string {
+	sum := sha256.Sum256([]byte(relayName))
+	return fmt.Sprintf("outbox-fix/%x", sum[:16])
 }
