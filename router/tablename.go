@@ -9,10 +9,11 @@ import (
 )
 
 // TableName names a table of the source, or is a pattern for all tables that match it. In a pattern, % matches any run
-// of characters, even inside backquotes, and _ matches only itself. Both parts are unquoted.
+// of characters, even inside backquotes, and _ matches only itself. Both parts are unquoted. Checkpoints store the
+// JSON form.
 type TableName struct {
-	Schema string
-	Name   string
+	Schema string `json:"Schema"`
+	Name   string `json:"Name"`
 }
 
 // ParseTableName reads `schema.table`. A part that contains a dot or a quote must be in backquotes, with each

@@ -91,20 +91,14 @@ func CutQuoted(text string) (name, rest string, err error) {
 // Quote returns the identifier in backquotes, for use in SQL.
 func Quote(name string) string { return "`" + strings.ReplaceAll(name, "`", "``") + "`" }
 
-// tableName matches the types with which other packages name a table. Those that are stored have JSON tags, and tags
-// are part of a struct's type.
-type tableName interface {
-	~struct{ Schema, Name string } | ~struct {
-		Schema string `json:"Schema"`
-		Name   string `json:"Name"`
-	}
+// tableName is the underlying type of the TableName of packages catalog and router, so both are assignable to it.
+type tableName = struct {
+	Schema string `json:"Schema"`
+	Name   string `json:"Name"`
 }
 
 // QuoteTable returns schema.table in backquotes, for use in SQL.
-func QuoteTable[T tableName](table T) string {
-	t := struct{ Schema, Name string }(table)
-	return Quote(t.Schema) + "." + Quote(t.Name)
-}
+func QuoteTable(t tableName) string { return Quote(t.Schema) + "." + Quote(t.Name) }
 
 // Display returns the identifier as Parse reads it, in backquotes only if needed. Checkpoints store this form.
 // It is not safe in SQL.
