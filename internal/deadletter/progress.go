@@ -72,6 +72,16 @@ func NewProgress(o Options, stored map[int32]kafka.Place) (*Progress, error) {
 	return p, nil
 }
 
+// HasDiscards reports whether any dead letter is stored as discarded. A repaired dead letter is stored in that way too.
+func (p *Progress) HasDiscards() bool {
+	for _, stored := range p.partitions {
+		if stored.UnpublishableBefore > 0 || len(stored.DiscardedOffsets) > 0 || len(stored.Overflow) > 0 {
+			return true
+		}
+	}
+	return false
+}
+
 // Classify returns the Entry of a message, with its state. It returns nil if the message is not a dead letter of the
 // relay.
 func (p *Progress) Classify(message kafka.Letter) *Entry {

@@ -61,7 +61,17 @@ func checkLeftovers(ctx context.Context, cfg *config.Config) []preflight.Item {
 	pendingFor := func(least time.Duration) []checks.Result {
 		return pendingrows.CheckLeftovers(ctx, setup.PollOptions(&passed, nil), max(age, least))
 	}
-	return areaMarking.items(withoutDiscarded(pendingFor, setup.MarkRules(cfg), c))
+	discardedLetters := func() bool { return hasDiscardedDeadLetters(ctx, cfg) }
+	return areaMarking.items(withoutDiscarded(pendingFor, discardedLetters, setup.MarkRules(cfg), c))
+}
+
+// hasDiscardedDeadLetters reports whether the operator has discarded a dead letter. A topic whose state cannot be read
+// counts as having none.
+func hasDiscardedDeadLetters(ctx context.Context, cfg *config.Config) bool {
+	return slices.ContainsFunc(setup.DeadLetterTopics(cfg), func(topic string) bool {
+		progress, err := setup.DeadLetterProgress(ctx, cfg, topic)
+		return err == nil && progress.HasDiscards()
+	})
 }
 
 // withoutDiscarded returns the warnings about pending rows, except for tables whose rows may have been discarded on
@@ -70,9 +80,11 @@ func checkLeftovers(ctx context.Context, cfg *config.Config) []preflight.Item {
 // A discarded row stays in a table that has a sweeper, and only a comparison with Kafka can tell it from a leftover
 // row. The sweeper makes that comparison and reports the leftover rows in the status, so check need not guess. But a
 // row that was inserted before the relay started, or after the last discard, cannot have been discarded. If the oldest
-// pending row is such a row, the table keeps its warning.
+// pending row is such a row, the table keeps its warning. The discard of a dead letter has no stored time, so it may
+// apply to any row since the start.
 func withoutDiscarded(
-	pendingFor func(time.Duration) []checks.Result, rules outbox.Rules, c *checkpoint.Checkpoint,
+	pendingFor func(time.Duration) []checks.Result, discardedLetters func() bool,
+	rules outbox.Rules, c *checkpoint.Checkpoint,
 ) []checks.Result {
 	warnings, history := pendingFor(0), rulehistory.Decode(c.RuleHistory)
 	if len(warnings) == 0 || c.Marking == nil || history == nil || len(history.Starts) == 0 {
@@ -82,6 +94,7 @@ func withoutDiscarded(
 	newestStart := time.UnixMilli(history.Starts[len(history.Starts)-1].At)
 	fromBeforeStart := pendingFor(time.Since(newestStart))
 	fromBeforeDiscard := pendingFor(time.Since(lastDiscard(history)) - clockDifference)
+	hasDiscardedLetters := discardedLetters()
 
 	return slices.DeleteFunc(warnings, func(warning checks.Result) bool {
 		table, _ := router.ParseTableName(warning.Subject)
@@ -93,7 +106,7 @@ func withoutDiscarded(
 
 		sameTable := func(r checks.Result) bool { return r.Subject == warning.Subject }
 		tooOld, tooNew := slices.ContainsFunc(fromBeforeStart, sameTable), !slices.ContainsFunc(fromBeforeDiscard, sameTable)
-		return policy.Swept && hasDiscarded && !tooOld && !tooNew
+		return policy.Swept && !tooOld && (hasDiscarded && !tooNew || hasDiscardedLetters)
 	})
 }
 

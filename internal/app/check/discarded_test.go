@@ -28,6 +28,8 @@ func TestDiscardedRowsAreNotReportedAsLeftovers(t *testing.T) {
 		p := rulehistory.Permit{Transactions: new(gtid.Set), At: discardedAt.UnixMilli()}
 		c.RuleHistory = rulehistory.WithPermit(c.RuleHistory, p)
 	}
+	discardedLetter := false
+	deadLetter := func(*checkpoint.Checkpoint) { discardedLetter = true }
 
 	for name, c := range map[string]struct {
 		discard      func(*checkpoint.Checkpoint)
@@ -37,6 +39,9 @@ func TestDiscardedRowsAreNotReportedAsLeftovers(t *testing.T) {
 		"the rows of a topic":           {skipTopic, recent, true, false},
 		"one row":                       {skipRowOf(table), recent, true, false},
 		"all bad rows":                  {permit, recent, true, false},
+		"a dead letter":                 {deadLetter, recent / 4, true, false},
+		"a dead letter and an old row":  {deadLetter, 2 * running, true, true},
+		"a dead letter, no sweeper":     {deadLetter, recent, false, true},
 		"nothing was discarded":         {func(*checkpoint.Checkpoint) {}, recent, true, true},
 		"a row of another table":        {skipRowOf("shop.other"), recent, true, true},
 		"a row predates the relay":      {skipTopic, 2 * running, true, true},
@@ -56,6 +61,7 @@ func TestDiscardedRowsAreNotReportedAsLeftovers(t *testing.T) {
 		stored := &checkpoint.Checkpoint{GTIDSet: new(gtid.Set), Marking: []byte("{}")}
 		stored.RuleHistory = history.Continue(t.Context(), stored, time.Now().Add(-running))
 		stored.Tables, stored.Time = []string{table}, discardedAt
+		discardedLetter = false
 		c.discard(stored)
 		stored.RuleHistory = history.Continue(t.Context(), stored, discardedAt)
 
@@ -69,7 +75,8 @@ func TestDiscardedRowsAreNotReportedAsLeftovers(t *testing.T) {
 			}
 			return []checks.Result{checks.New(checks.Warning, "old rows of", table, "")}
 		}
-		if warns := len(withoutDiscarded(pendingFor, rules, stored)) > 0; warns != c.warns {
+		letters := func() bool { return discardedLetter }
+		if warns := len(withoutDiscarded(pendingFor, letters, rules, stored)) > 0; warns != c.warns {
 			t.Errorf("%s: check warns: %t, want %t", name, warns, c.warns)
 		}
 	}
