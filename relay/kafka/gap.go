@@ -81,8 +81,7 @@ func (r ackedRecord) survived(ctx context.Context, o *conn.Options, leader strin
 	if err != nil {
 		return false
 	}
-	defer l.Cut()
-	defer context.AfterFunc(ctx, l.Cut)()
+	defer l.Close()
 	return r.expired(l.Broker) || r.stored(l.Broker)
 }
 

@@ -64,9 +64,9 @@ type Link struct {
 	until    time.Time // when the login has to be renewed; zero for never
 }
 
-// Dial blocks until a new link is usable. The link is cut when ctx ends. read is the timeout of one response; like the
-// timeouts of Dial itself, it grows for an address that has timed out. opened, if not nil, receives the link early so
-// that the caller can cut it. A broker that limits new connections is tried again. The error is an [Error].
+// Dial blocks until a new link is usable. The link is closed when ctx ends. read is the timeout of one response; like
+// the timeouts of Dial itself, it grows for an address that has timed out. opened, if not nil, receives the link early
+// so that the caller can cut it. A broker that limits new connections is tried again. The error is an [Error].
 func Dial(ctx context.Context, o *Options, addr string, read time.Duration, opened func(*Link)) (*Link, error) {
 	return WhileBusy(ctx, func() (*Link, error) { return dialOnce(ctx, o, addr, read, opened) })
 }
@@ -96,7 +96,7 @@ func dialOnce(ctx context.Context, o *Options, addr string, read time.Duration, 
 		s.onWrite = func() { limit.Reset(limits.scale(stepTimeout)) }
 		return s, nil
 	})
-	l.undo = context.AfterFunc(ctx, l.Cut)
+	l.undo = context.AfterFunc(ctx, l.release)
 	if opened != nil {
 		opened(l)
 	}
@@ -151,7 +151,7 @@ func (l *Link) identify(o *Options) error {
 	return o.Cluster.admit(*meta.ClusterID)
 }
 
-// DialWithin is Dial for a link that outlives the call: ctx bounds connecting, and the link is cut when life ends.
+// DialWithin is Dial for a link that outlives the call: ctx bounds connecting, and the link closes when life ends.
 func DialWithin(ctx, life context.Context, o *Options, addr string, read time.Duration) (*Link, error) {
 	return WhileBusy(ctx, func() (*Link, error) {
 		stop := func() bool { return true }
@@ -211,6 +211,11 @@ func (l *Link) Dead() bool {
 // apart from senders.
 func (l *Link) Close() {
 	l.undo()
+	l.release()
+}
+
+// release also ends sarama's goroutine for the responses, which Cut alone leaves waiting for ever.
+func (l *Link) release() {
 	l.Cut()
 	_ = l.Broker.Close()
 }

@@ -1,0 +1,9 @@
+package kafkastore_test
+
+import (
+	"testing"
+
+	"outbox-relay/internal/testkit/sandbox"
+)
+
+func TestMain(m *testing.M) { sandbox.RunAndCheckLeaks(m) }
