@@ -185,8 +185,9 @@ func limitHistoryMemory() (restore func()) {
 	}
 }
 
-// withProgress prints the progress to standard error while work runs.
-func (h *historyCommand) withProgress[T any](work func() (T, error)) (T, error) {
+// withProgress prints the progress to standard error while work runs. It is not a method, because GoReleaser parses
+// this package, and fails on a generic method unless GoReleaser itself was built with Go 1.27.
+func withProgress[T any](h *historyCommand, work func() (T, error)) (T, error) {
 	defer h.showProgress()()
 	return work()
 }

@@ -80,7 +80,7 @@ Exit codes: 0 success, 1 init failed, or it printed a configuration but needs a 
 			}
 			var proposed operate.Proposed
 			if isTerminal(a.err) { // otherwise it may be mixed with the file
-				proposed, err = h.withProgress(propose)
+				proposed, err = withProgress(h, propose)
 			} else {
 				proposed, err = propose()
 			}

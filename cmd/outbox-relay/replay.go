@@ -119,7 +119,7 @@ func (r *replaying) replay(ctx context.Context, source *inspect.Inspector) error
 		r.request.IDs = updated.Named()
 		replayer.OnPublish = updated.Add
 	}
-	plan, err := r.withProgress(func() (replay.Result, error) { return replayer.Plan(ctx, r.request) })
+	plan, err := withProgress(&r.historyCommand, func() (replay.Result, error) { return replayer.Plan(ctx, r.request) })
 	if err != nil {
 		return err
 	}
@@ -133,7 +133,7 @@ func (r *replaying) replay(ctx context.Context, source *inspect.Inspector) error
 		if err := r.approve(ctx); err != nil {
 			return err
 		}
-		shown.Result, err = r.withProgress(func() (replay.Result, error) {
+		shown.Result, err = withProgress(&r.historyCommand, func() (replay.Result, error) {
 			return replayer.Run(ctx, r.request)
 		})
 		shown.Warnings = plan.Warnings

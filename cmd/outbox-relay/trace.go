@@ -68,7 +68,7 @@ Exit codes: 0 the row is in Kafka, 1 the row is not in Kafka or the command fail
 }
 
 func (t *tracing) trace(ctx context.Context, source *inspect.Inspector) error {
-	trace, err := t.withProgress(func() (*verify.Trace, error) {
+	trace, err := withProgress(&t.historyCommand, func() (*verify.Trace, error) {
 		return source.Verifier(t.sources).Trace(ctx, t.selection, t.asJSON)
 	})
 	if err != nil {

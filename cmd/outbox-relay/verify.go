@@ -186,14 +186,14 @@ func (v *verification) verify(ctx context.Context, source *inspect.Inspector) er
 			return err
 		}
 	}
-	if shown.Report, err = v.withProgress(compare); err != nil {
+	if shown.Report, err = withProgress(&v.historyCommand, compare); err != nil {
 		return err
 	}
 	defer shown.Close()
 	err = v.printReport(ctx, shown.Report, shown.text())
 	if err == nil && v.repair && shown.Repairable > 0 {
 		if shown.Repaired, err = v.repairRows(ctx, shown.Report); err == nil {
-			shown.AfterRepair, err = v.withProgress(compare)
+			shown.AfterRepair, err = withProgress(&v.historyCommand, compare)
 		}
 		if err == nil {
 			defer shown.AfterRepair.Close()
@@ -227,7 +227,7 @@ func (v *verification) settle(
 			return
 		}
 	}
-	n, err := v.withProgress(func() (int64, error) { return r.MarkDelivered(ctx) })
+	n, err := withProgress(&v.historyCommand, func() (int64, error) { return r.MarkDelivered(ctx) })
 	if err != nil {
 		printEscaped(v.err, "warning: cannot mark the delivered rows as published: "+err.Error())
 	}
@@ -254,7 +254,7 @@ func (v *verification) repairRows(ctx context.Context, r *verify.Report) (*int64
 	if err := v.approve(ctx); err != nil {
 		return nil, err
 	}
-	n, err := v.withProgress(func() (int64, error) { return r.Repair(ctx) })
+	n, err := withProgress(&v.historyCommand, func() (int64, error) { return r.Repair(ctx) })
 	if !v.asJSON {
 		fmt.Fprintf(v.out, "published %d of %d\n", n, r.Repairable)
 	}

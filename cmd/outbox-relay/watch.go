@@ -182,7 +182,7 @@ func (w *watching) run() error {
 		}
 		defer server.Close()
 	}
-	watcher, err := w.withProgress(func() (*watch.Watcher, error) {
+	watcher, err := withProgress(&w.historyCommand, func() (*watch.Watcher, error) {
 		return operate.OpenWatch(ctx, base, w.watched, w.request)
 	})
 	if err != nil {
@@ -194,7 +194,7 @@ func (w *watching) run() error {
 	if w.request.Follow {
 		return w.follow(ctx, watcher, out)
 	}
-	report, err := w.withProgress(func() (*watch.Report, error) { return watcher.Round(ctx) })
+	report, err := withProgress(&w.historyCommand, func() (*watch.Report, error) { return watcher.Round(ctx) })
 	if err != nil {
 		return err
 	}
