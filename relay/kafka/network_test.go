@@ -55,6 +55,7 @@ func TestAStallNamesEveryUnreachableBrokerAndTheBeginningOfTheOutage(t *testing.
 		}
 	})
 	h.publish("t", 30, 30)
+	h.p.Flush() // the records that are published after the first metadata wait for a flush
 
 	st := h.awaitStats("a stall that names both brokers", patience, func(s kafka.Stats) bool {
 		return len(s.Stalled) == 1 && strings.Contains(fmt.Sprint(s.Stalled[0].Err), brokers[1]) &&
