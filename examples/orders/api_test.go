@@ -26,7 +26,7 @@ func TestBadRequestsWriteNothing(t *testing.T) {
 		{"POST", "/orders", `{"flow": "fast"}`, 400, "flow must be"},
 		{"POST", "/orders", order(book + "," + book), 400, "once"},
 		{"POST", "/orders", order(`{"sku": "book", "quantity": -1}`), 400, "1 to 1000"},
-		{"POST", "/orders", order(`{"sku": "book", "quantity": 1.5}`), 400, "items.quantity cannot be a JSON number 1.5"},
+		{"POST", "/orders", order(`{"sku": "book", "quantity": 1.5}`), 400, "items.0.quantity cannot be a JSON number 1.5"},
 		{"POST", "/order-requests", order(`{"sku": "children's book", "quantity": 1}`), 400, "unknown sku"},
 		{"POST", "/orders", order(strings.Repeat(" ", 16<<10)), 413, "16384"},
 		{"GET", "/sagas?older_than=soon", "", 400, "a duration"},
