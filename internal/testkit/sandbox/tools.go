@@ -73,7 +73,7 @@ func perconaTool(ctx context.Context, name string) ([]string, error) {
 
 var kafkaTools = map[string]string{
 	"kafka-acls":             "org.apache.kafka.tools.AclCommand",
-	"kafka-configs":          "kafka.admin.ConfigCommand",
+	"kafka-configs":          "org.apache.kafka.tools.ConfigCommand",
 	"kafka-console-consumer": "org.apache.kafka.tools.consumer.ConsoleConsumer",
 	"kafka-console-producer": "org.apache.kafka.tools.ConsoleProducer",
 	"kafka-consumer-groups":  "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand",
