@@ -122,6 +122,7 @@ func TestMuchIsSentBesideARequestInFlight(t *testing.T) {
 			to(0, 1)
 			to(1, 1)
 			h.drain(5 * time.Second)
+			h.p.AssumeNearbyBrokers()
 			held, hold := make(chan struct{}), make(chan struct{})
 			var once sync.Once
 			cluster.ControlKey(int16(kmsg.Produce), func(kmsg.Request) (kmsg.Response, error, bool) {

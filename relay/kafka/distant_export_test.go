@@ -1,5 +1,21 @@
 package kafka
 
+// AssumeNearbyBrokers makes the open connections count as nearby for as long as they last. On a busy machine, even a
+// local broker can look distant. The publisher would then send small requests early, and would not count their
+// timeouts as errors.
+func (p *Publisher) AssumeNearbyBrokers() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	for _, n := range p.nodes {
+		for _, s := range n.senders {
+			if s != nil {
+				s.responseTime = responseTime{} // the estimate of the round trip never rises
+			}
+		}
+	}
+}
+
 // RequestsInFlight returns the number of produce requests that await a response on a broker's first connection.
 func (p *Publisher) RequestsInFlight(broker int32) int {
 	p.mu.Lock()

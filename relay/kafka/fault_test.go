@@ -75,6 +75,7 @@ func TestRecoversFromOneAnswerOfEachCode(t *testing.T) {
 			h := start(t, brokers, func(o *kafka.Options) { o.Registerer = registry })
 			h.publish(topic, 10, 100)
 			h.drain(10 * time.Second)
+			h.p.AssumeNearbyBrokers()
 			fault := cluster.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Topic: topic, Err: kerr.TypedErrorForCode(code), Count: 2})
 			defer fault.Remove()
 			h.publish(topic, 10, 500)

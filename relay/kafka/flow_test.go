@@ -53,6 +53,7 @@ func TestLittleGathersBehindARequestInFlight(t *testing.T) {
 	h := start(t, brokers, nil)
 	h.publish("t", 1, 100)
 	h.drain(5 * time.Second)
+	h.p.AssumeNearbyBrokers()
 	requests, held, hold := 0, make(chan struct{}), make(chan struct{})
 	cluster.ControlKey(int16(kmsg.Produce), func(kmsg.Request) (kmsg.Response, error, bool) {
 		cluster.KeepControl()

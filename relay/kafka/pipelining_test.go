@@ -192,6 +192,9 @@ func TestOnlyAnOrdinaryTimeoutIsReported(t *testing.T) {
 		if (j.lastErr != nil) != reported || (j.part.stall != "") != reported {
 			t.Errorf("after %v, the last error is %v and the stall is %q", timeout, j.lastErr, j.part.stall)
 		}
+		if counted := counterValue(j.metrics.errors[classTransient]); (counted > 0) != reported {
+			t.Errorf("after %v, %v errors are counted", timeout, counted)
+		}
 		if !head.maybeAppended || !j.part.awaitsReplicas || j.part.notBefore.IsZero() || len(j.events) > 0 {
 			t.Errorf("after %v, the head is not kept for a resend on the second connection: %+v", timeout, j.part)
 		}
