@@ -112,6 +112,30 @@ func TestFixDeletesTheRowsThatItHasPublished(t *testing.T) {
 	noProblem(t, s.relay)
 }
 
+// After a dead letter has been discarded, check leaves the table's newer rows to the relay, which must still tell an
+// unpublished row from the discarded one.
+func TestADiscardedDeadLetterHidesNoUnpublishedRow(t *testing.T) {
+	t.Parallel()
+	dead := sandbox.SharedKafka(t).NewTopic(t, 1, nil)
+	s := newDeletingSite(t, e2e.SiteOptions{Config: "poison: {policy: dead_letter, topic: " + dead + "}"}, deleteNow)
+	s.run()
+	insert(t, s.Site, poisonRow("discarded"))
+	onlyProblem(t, s.relay, problem.DeadLetters)
+	expectCommand(t, s.relay, 0, "1 dead letter", "dead-letter", "discard", "0:0")
+	noProblem(t, s.relay)
+
+	s.exec("SET sql_log_bin = 0; " + e2e.InsertStatement(goodRow("unlogged")))
+	onlyProblem(t, s.relay, problem.PossibleLoss)
+	s.expect(keptKeys, "discarded,unlogged")
+
+	expectCommand(t, s.relay, 0, "is resolved", "fix", "--yes")
+	s.await(keptKeys, "discarded")
+	if n, _ := deliveriesOf(t, s.Site, "unlogged"); n != 1 {
+		t.Errorf("Kafka has the row %d times", n)
+	}
+	noProblem(t, s.relay)
+}
+
 // Without the audit and a delay, the relay reads nothing back. So it lists the rows, and fix does that.
 func TestRowsThatStayBehindAreListedAndFixed(t *testing.T) {
 	t.Parallel()
