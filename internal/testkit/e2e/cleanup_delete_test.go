@@ -8,6 +8,7 @@ import (
 
 	"github.com/IBM/sarama"
 
+	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
@@ -350,10 +351,17 @@ func TestADayOfFailedRowsDoesNotHoldUpPublishing(t *testing.T) {
 			}
 			waitRelayed(t, s.Site, r)
 			before := publish()
+			// On a busy machine this backlog takes minutes, so each of its transactions has its own time limit.
+			var backlog []*gtid.Set
 			for range 6 {
 				s.fill(4, failure)
+				executed, err := s.Executed(t.Context())
+				sandbox.Require(t, err)
+				backlog = append(backlog, executed)
 			}
-			waitRelayed(t, s.Site, r)
+			for _, executed := range backlog {
+				sandbox.Require(t, r.WaitCheckpoint(testContext(t), executed))
+			}
 			bytesBefore, collectionsBefore := garbage()
 			after := publish()
 			// The failures fill the heap, but the collector must still pause.
