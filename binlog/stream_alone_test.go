@@ -105,14 +105,14 @@ func TestATransactionIsAloneIfItChangesOnlyOutboxTables(t *testing.T) {
 
 func TestInstructionsOfATransactionThatIsAlone(t *testing.T) {
 	t.Parallel()
-	instructions.Check(t, instructions.Bound{Benchmark: "BenchmarkAlone", Of: 500, Most: 7000})
+	instructions.Check(t, instructions.Bound{Benchmark: "BenchmarkAlone", Of: countedTransactions, Most: 5800})
 }
 
-// BenchmarkAlone reads a stream of 500 transactions that each insert one outbox row and nothing else.
+// BenchmarkAlone reads a stream of transactions that each insert one outbox row and nothing else.
 func BenchmarkAlone(b *testing.B) {
-	stream := aloneStream(500)
+	stream := aloneStream(countedTransactions)
 	for b.Loop() {
-		if got := readAlone(b, "", stream); len(got) != 500 || slices.Contains(got, false) {
+		if got := readAlone(b, "", stream); len(got) != countedTransactions || slices.Contains(got, false) {
 			b.Fatal("not every transaction is alone: ", got)
 		}
 	}

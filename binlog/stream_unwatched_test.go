@@ -9,14 +9,19 @@ import (
 	"outbox-relay/internal/testkit/instructions"
 )
 
+// countedTransactions is the length of the streams whose instructions are counted. Each turn of those benchmarks also
+// connects, which costs as much as 150 foreign transactions. In a short stream, a new check of the server would
+// therefore look like a slower transaction.
+const countedTransactions = 10_000
+
 func TestInstructionsOfAForeignTransaction(t *testing.T) {
 	t.Parallel()
-	instructions.Check(t, instructions.Bound{Benchmark: "BenchmarkForeign", Of: 500, Most: 5200})
+	instructions.Check(t, instructions.Bound{Benchmark: "BenchmarkForeign", Of: countedTransactions, Most: 4200})
 }
 
-// BenchmarkForeign reads a stream of 500 foreign transactions.
+// BenchmarkForeign reads a stream of foreign transactions.
 func BenchmarkForeign(b *testing.B) {
-	stream := foreignStream(500)
+	stream := foreignStream(countedTransactions)
 	for b.Loop() {
 		readForeign(b, stream)
 	}

@@ -5,6 +5,7 @@
 package instructions
 
 import (
+	"math"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -43,9 +44,12 @@ func Check(t *testing.T, bounds ...Bound) {
 	}
 	for _, b := range bounds {
 		of := float64(max(b.Of, 1))
-		turns := max(20, int(counted/(b.Most*of)))
+		turns := int(math.Ceil(counted / (b.Most * of)))
+		warmUp := min(10, turns)
+
 		// The beginning of the program and of the benchmark is the same in both runs.
-		got := float64(count(t, valgrind, b.Benchmark, turns+10)-count(t, valgrind, b.Benchmark, 10)) / float64(turns) / of
+		more := count(t, valgrind, b.Benchmark, warmUp+turns) - count(t, valgrind, b.Benchmark, warmUp)
+		got := float64(more) / float64(turns) / of
 		t.Logf("%s: %.0f instructions, of at most %.0f", b.Benchmark, got, b.Most)
 		switch {
 		case got > b.Most:
@@ -73,8 +77,10 @@ func count(t *testing.T, valgrind, benchmark string, turns int) int64 {
 	cmd := exec.CommandContext(t.Context(), valgrind, "--tool=cachegrind", "--cache-sim=no",
 		"--cachegrind-out-file="+filepath.Join(dir, "out"), program,
 		"-test.run=^$", "-test.bench="+strings.Join(levels, "/"), "-test.benchtime="+strconv.Itoa(turns)+"x", "-test.cpu=1")
-	// The signals that preempt goroutines would make the count vary.
-	cmd.Env = append(os.Environ(), "GOMAXPROCS=1", "GOGC=off", "GODEBUG=asyncpreemptoff=1", "GOCOVERDIR="+dir)
+	// The signals that preempt goroutines would make the count vary. So would the memory profiler, which records the
+	// stacks of allocations that it picks at random.
+	cmd.Env = append(os.Environ(), "GOMAXPROCS=1", "GOGC=off", "GODEBUG=asyncpreemptoff=1,memprofilerate=0",
+		"GOCOVERDIR="+dir)
 	out, err := cmd.CombinedOutput()
 	m := executed.FindSubmatch(out)
 	if err != nil || m == nil || !strings.Contains(string(out), "ns/op") {
