@@ -71,7 +71,7 @@ type Config struct {
 	// carry their own effective copy.
 	Poison Poison `yaml:"poison"`
 	// Audit reads new rows back from Kafka.
-	Audit Audit `yaml:"audit,omitempty"`
+	Audit Audit `yaml:"audit"`
 	// OnHalt is wait or exit.
 	OnHalt string `yaml:"on_halt" oneof:"wait exit"`
 	Limits Limits `yaml:"limits"`
@@ -349,6 +349,7 @@ func Default() *Config {
 			Interval: time.Second,
 		},
 		Poison: Poison{Policy: PolicyHalt, Topic: "outbox.dead-letter"},
+		Audit:  Audit{Enabled: true},
 		OnHalt: OnHaltWait,
 		Limits: Limits{Buffer: 16 * MiB, Row: 16 * MiB, Spool: 10 * GiB, Topics: 1000, ParkedKeys: 10_000},
 		HTTP:   HTTP{Address: ":9733"},

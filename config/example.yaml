@@ -281,8 +281,9 @@ poison:
 
 # Reads new rows back from Kafka, and names those that are missing. See docs/run/audit.md.
 audit:
-  # Off by default, because it needs Read on the topics.
-  enabled: true
+  # On by default. It needs Read on the topics. If you write out true, the relay
+  # also deletes no marked rows from a polled table that the audit cannot cover.
+  # enabled: true
   # The least age of a row when it is looked for.
   delay: 1m
   # alert, or repair: also publish missing rows, out of order.

@@ -25,6 +25,7 @@ func Print(c *Config) []byte {
 	shown.eachSection(func(_ string, s *Secret) { *s = s.masked() })
 	shown.Kafka.SASL.OAuth = shown.Kafka.SASL.OAuth.masked()
 	shown.SchemaRegistry.OAuth = shown.SchemaRegistry.OAuth.masked()
+	shown.Audit.Enabled = c.Audits()
 	shown.Tracing = shown.Tracing.masked()
 	var doc yaml.Node
 	err := doc.Encode(&shown)

@@ -24,7 +24,6 @@ data:
       store: mysql
     limits:
       spool_dir: /var/lib/outbox-relay
-    audit: {enabled: true}   # needs Read on the topics
     log: {format: json}
 ---
 apiVersion: apps/v1

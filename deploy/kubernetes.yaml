@@ -22,7 +22,6 @@ data:
       compression: none   # lz4 saves space, but some Kafka clients need an extra package for it
     checkpoint:
       path: /var/lib/outbox-relay/orders.checkpoint
-    audit: {enabled: true}   # needs Read on the topics
     log: {format: json}
 ---
 apiVersion: apps/v1

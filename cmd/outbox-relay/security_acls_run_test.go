@@ -56,9 +56,8 @@ func TestTheACLOfAStallCoversTheAudit(t *testing.T) {
 			"LOGIN": {Mechanisms: []string{"PLAIN"}, Users: map[string]string{"relay": "relay", "admin": "admin"}},
 		},
 	})
-	const audit = "--set=audit.enabled=true"
 	s := loginSite(t, k, "mechanism: plain, user: relay, password: relay")
-	running := s.start("run", audit, "--set=audit.delay=1s")
+	running := s.start("run", "--set=audit.delay=1s")
 	s.awaitPage("/status", `"caught_up": true`)
 	s.insert("k")
 	var command string
@@ -69,7 +68,7 @@ func TestTheACLOfAStallCoversTheAudit(t *testing.T) {
 		command = regexp.MustCompile(`kafka-acls\.sh [^;]* --topic [^;\s]+`).FindString(status.Reason)
 		return command != ""
 	})
-	s.prints(0, "config grants --kafka "+audit, command+"\n")
+	s.prints(0, "config grants --kafka", command+"\n")
 
 	s.write("admin.properties", "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.jaas.config="+
 		`org.apache.kafka.common.security.plain.PlainLoginModule required username="admin" password="admin";`+"\n")
@@ -91,10 +90,12 @@ func TestTheACLOfAStallCoversTheAudit(t *testing.T) {
 		sandbox.ACL{User: "relay", Resource: "topic", Name: s.topic, Operation: sarama.AclOperationRead}))
 	s.insert("unread")
 	var denied problem.Problem
+	var listed []problem.Problem
 	sandbox.Eventually(t, "the denied audit advises the same command", func() bool {
 		_, body := s.get("/status")
 		var status struct{ Problems []problem.Problem }
 		_ = json.Unmarshal([]byte(body), &status) // a failed request has no problems
+		listed = status.Problems
 		return slices.ContainsFunc(status.Problems, func(p problem.Problem) bool {
 			denied = p
 			return p.Code == problem.AuditFailing && len(p.Steps) > 0 && p.Steps[0].Command == command
@@ -104,6 +105,61 @@ func TestTheACLOfAStallCoversTheAudit(t *testing.T) {
 	if len(denied.Steps) != 2 || !strings.HasPrefix(denied.Steps[1].Command, "outbox-relay check --acls") {
 		t.Errorf("want the ACL and the search for others, got %+v", denied.Steps)
 	}
+	if len(listed) != 1 {
+		t.Errorf("want one problem, got %+v", listed)
+	}
+}
+
+// The user has the ACLs that suffice for publishing, and the configuration does not mention audit.enabled.
+//
+//tier:long
+func TestARelayThatMayNotReadKeepsPublishingAndPrintsTheACL(t *testing.T) {
+	t.Parallel()
+	k := sandbox.RunKafka(t, sandbox.KafkaOptions{
+		Authorizer: true, Properties: map[string]string{"super.users": "User:ANONYMOUS"},
+		Listeners: map[string]sandbox.KafkaListener{
+			"LOGIN": {Mechanisms: []string{"PLAIN"}, Users: map[string]string{"relay": "relay"}},
+		},
+	})
+	s := loginSite(t, k, "mechanism: plain, user: relay, password: relay")
+	allow := func(operation sarama.AclOperation) {
+		sandbox.Require(t, k.Grant(sandbox.ACL{User: "relay", Resource: "topic", Name: s.topic, Operation: operation}))
+	}
+	problems := func() ([]problem.Problem, bool) {
+		_, body := s.get("/status")
+		var status struct{ Problems []problem.Problem }
+		err := json.Unmarshal([]byte(body), &status)
+		return status.Problems, err == nil
+	}
+	allow(sarama.AclOperationWrite)
+	allow(sarama.AclOperationDescribeConfigs)
+
+	running := s.start("run", "--set=audit.delay=1s")
+	s.awaitPage("/status", `"through": "2`)
+	s.insert("first")
+	var listed []problem.Problem
+	sandbox.Eventually(t, "the audit to be denied", func() bool {
+		listed, _ = problems()
+		return slices.ContainsFunc(listed, func(p problem.Problem) bool { return p.Code == problem.AuditFailing })
+	})
+	if len(listed) != 1 || !strings.Contains(listed[0].Steps[0].Command, "--operation Read") {
+		t.Errorf("want one problem with the ACL, got %+v", listed)
+	}
+
+	s.insert("second")
+	sandbox.Eventually(t, "both rows to be published", func() bool {
+		count := 0
+		from := relaytest.ConsumeOptions{Brokers: k.Addrs(), Topics: []string{s.topic}}
+		sandbox.Require(t, relaytest.Consume(t.Context(), from, func(relaytest.Message) error { count++; return nil }))
+		return count == 2
+	})
+	s.awaitReadyz(running, 200, "active")
+
+	allow(sarama.AclOperationRead)
+	sandbox.Eventually(t, "the problem to be resolved", func() bool {
+		listed, ok := problems()
+		return ok && len(listed) == 0
+	})
 }
 
 // Like Amazon MSK, Apache Kafka refuses to renew a login under another principal.

@@ -23,7 +23,7 @@ func TestGrantsFitTheLogin(t *testing.T) {
 	}{
 		"SASL": {password, "brokers: k:9094, " + tls + ", sasl: {mechanism: plain, user: u, password: p}", []string{
 			"ALTER USER 'relay'@'%' REQUIRE SSL;", "ON `outbox_relay`.*", "XA_RECOVER_ADMIN",
-			"--command-config admin.properties --add --allow-principal User:u --operation Write", "# optional",
+			"Read for the audit", "--command-config admin.properties --add --allow-principal User:u --operation Write",
 			"# optional: for trace", "--operation Describe --group '*'",
 		}},
 		"certificate": {password,
@@ -37,7 +37,7 @@ func TestGrantsFitTheLogin(t *testing.T) {
 			}},
 		"Confluent Cloud": {password,
 			"brokers: p.aws.confluent.cloud:9092, " + tls + ", sasl: {mechanism: plain, user: KEY, password: p}",
-			[]string{"<service-account-id> --operations write,describe-configs --topic outbox.event. --prefix"}},
+			[]string{"<service-account-id> --operations write,describe-configs,read --topic outbox.event. --prefix"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newSite(t, fmt.Sprintf("source: {address: db:3306, user: relay, %s, %s}\nkafka: {%s}\n"+
@@ -59,7 +59,8 @@ func TestPipedGrantsWarnAndLeaveConsumerGroupsAlone(t *testing.T) {
 	}
 
 	commands := regexp.MustCompile(`(?m)^#.*\n`).ReplaceAllString(s.exits(0, "config", "grants", "--kafka"), "")
-	wantCount(t, commands, "--topic outbox.event. ", 2)
+	wantCount(t, commands, "--topic outbox.event. ", 1)
+	wantCount(t, commands, "--operation Read", 1)
 	wantCount(t, commands, "--group", 0)
 	wantCount(t, s.exits(0, "config", "grants", "--json"), "--group", 1)
 }

@@ -30,7 +30,9 @@ func TestARelayAmidCertificatesAndLogins(t *testing.T) {
 		t.Fatal(err)
 	}
 	topic, broker := k.NewTopic(t, 1, nil), k.ListenerAddrs("BOTH")[0]
-	for _, operation := range []sarama.AclOperation{sarama.AclOperationWrite, sarama.AclOperationDescribe, sarama.AclOperationDescribeConfigs} {
+	for _, operation := range []sarama.AclOperation{
+		sarama.AclOperationWrite, sarama.AclOperationRead, sarama.AclOperationDescribeConfigs,
+	} {
 		if err := k.Grant(sandbox.ACL{User: "relay", Resource: "topic", Name: topic, Operation: operation}); err != nil {
 			t.Fatal(err)
 		}

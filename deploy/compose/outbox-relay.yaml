@@ -14,4 +14,3 @@ kafka:
   compression: none   # lz4 saves space, but some Kafka clients need an extra package for it
   create_topics: {enabled: true, partitions: 3, replication_factor: 1}
 poison: {policy: dead_letter, topic: outbox.dead-letter}
-audit: {enabled: true}

@@ -138,7 +138,7 @@ func (s ModeSwitch) refusePending(unmarked *pendingrows.UnmarkedError) error {
 		choice = "--pending=delete to delete them for good"
 	}
 	deletes := func(r outbox.Rule) bool { return r.Policy.Action == outbox.Delete }
-	if s.Config.Audit.Enabled && slices.ContainsFunc(setup.MarkRules(s.Config), deletes) {
+	if s.Config.Audits() && slices.ContainsFunc(setup.MarkRules(s.Config), deletes) {
 		held = " Published rows also stay pending until the audit has verified their delivery."
 	}
 	return fmt.Errorf(`%w; the mode is unchanged.%s Compare them with "outbox-relay verify --strict", `+

@@ -26,14 +26,14 @@ import (
 
 // wireAudit sets Options.NewAuditor if the audit is on. Only a run that publishes to Kafka may call it.
 func wireAudit(o *relay.Options, cfg *config.Config, flags setup.RunOptions) {
-	if !cfg.Audit.Enabled {
+	if !cfg.Audits() {
 		return
 	}
 	own := inspect.ReaderConfig(cfg)
 	own.Source.OnStatementWrite, own.Source.OnUnknownXA = config.PolicyIgnore, config.PolicySkip // such rows are unknown
 	options := &audit.Options{
 		Delay: cmp.Or(cfg.Audit.Delay, setup.DefaultAuditDelay), Repair: cfg.Audit.OnMissing == config.OnMissingRepair,
-		Rules: auditFingerprints(cfg),
+		Rules: auditFingerprints(cfg), ReleasesUncovered: !cfg.RequiresAudit(),
 		Deletes: slices.ContainsFunc(setup.MarkRules(cfg), func(r outbox.Rule) bool {
 			return r.Policy.Retention > 0 || r.Policy.Action == outbox.Delete && !cfg.Source.Polls()
 		}),

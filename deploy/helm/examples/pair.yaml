@@ -24,8 +24,6 @@ config:
       user: relay
       password_file: /run/secrets/outbox-relay/orders-secrets/kafka.secret
     compression: none   # lz4 saves space, but some Kafka clients need an extra package to read it
-  audit:
-    enabled: true
   checkpoint:
     store: mysql
   http:

@@ -15,5 +15,3 @@ config:
   kafka:
     brokers: [kafka-bootstrap.kafka.svc:9092]
     compression: none   # lz4 saves space, but some Kafka clients need an extra package to read it
-  audit:
-    enabled: true

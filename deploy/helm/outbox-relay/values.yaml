@@ -25,7 +25,8 @@ config:
 # and config.checkpoint.store must be mysql or kafka. replicas, resources and config.limits apply to each group.
 groups: {}
 
-# 2 adds a standby, which needs config.checkpoint.store: mysql or kafka unless the relay polls.
+# 2 adds a standby, which needs config.checkpoint.store: mysql or kafka. A relay that polls can do without a shared
+# store, but the chart then turns its audit off.
 replicas: 1
 # Overrides the default: Recreate for one replica, and a rolling update without a gap for more.
 strategy: {}

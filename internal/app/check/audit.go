@@ -24,7 +24,7 @@ import (
 
 // checkAudit returns the findings of check about the audit. It does not repeat what the earlier items say of Kafka.
 func checkAudit(ctx context.Context, cfg *config.Config, earlier []preflight.Item) []preflight.Item {
-	if !cfg.Audit.Enabled {
+	if !cfg.Audits() {
 		return nil
 	}
 	var results []checks.Result

@@ -80,7 +80,7 @@ func (r Relocation) changeCluster(ctx context.Context, c *checkpoint.Checkpoint)
 	c.KafkaCluster = to
 	// First, so that finishAudit sees all rows before it.
 	c.RuleHistory = inspect.RuleHistory(r.From).Moved(ctx, c, time.Now())
-	if r.From.Audit.Enabled {
+	if r.From.Audits() {
 		if err := r.finishAudit(ctx, c); err != nil {
 			return nil, err
 		}

@@ -12,7 +12,7 @@ import (
 // KafkaACLs returns the ACLs that a configuration needs, and then the optional ones.
 func KafkaACLs(cfg *config.Config) []preflight.ACL {
 	acls := preflight.ACLs(preflight.Options{
-		Rules: Rules(cfg), Kafka: KafkaOptions(cfg), Audit: cfg.Audit.Enabled,
+		Rules: Rules(cfg), Kafka: KafkaOptions(cfg), Audit: cfg.Audits(),
 		DeadLetterTopics: DeadLetterTopics(cfg), CheckpointTopic: CheckpointTopic(cfg),
 	}, RedriveGroup(cfg))
 	return append(acls, preflight.ACL(admin.ConsumerGroups()))

@@ -36,7 +36,7 @@ func MarkRules(cfg *config.Config) outbox.Rules {
 		if p := &rules[i].Policy; p.Action != outbox.Delete {
 			p.Retention = a.Retention
 		} else if !cfg.Source.Polls() {
-			p.Delay, p.Swept = a.Retention, a.Retention > 0 || cfg.Audit.Enabled
+			p.Delay, p.Swept = a.Retention, a.Retention > 0 || cfg.Audits()
 		}
 	}
 	return rules
@@ -134,7 +134,7 @@ func Sweeps(rules outbox.Rules) bool {
 
 // AuditWait returns how long a row normally waits for the audit.
 func AuditWait(cfg *config.Config) time.Duration {
-	if !cfg.Audit.Enabled {
+	if !cfg.Audits() {
 		return 0
 	}
 	return 2 * cmp.Or(cfg.Audit.Delay, DefaultAuditDelay)

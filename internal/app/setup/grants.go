@@ -98,7 +98,7 @@ func SourceConnections(cfg *config.Config) int {
 		store        = 2 // one for each instance
 	)
 	need := reading + standby
-	if cfg.Audit.Enabled {
+	if cfg.Audits() {
 		need += secondReader
 	}
 	if slices.ContainsFunc(MarkRules(cfg), func(r outbox.Rule) bool { return r.Policy.Action != outbox.None }) {

@@ -42,6 +42,7 @@ func TestATopicGetsNoACLThatAPlannedPrefixCovers(t *testing.T) {
 	cfg.Tables = []config.Table{
 		{Table: config.TableName{Schema: "shop", Table: "outbox"}, Preset: "outbox", Topic: "shop.{aggregate_type}"},
 	}
+	cfg.Audit.Enabled = false // with the audit, the command for Write would also grant Read
 	commands := KafkaCommands(cfg)
 	write, read := commands.AllowRule("shop.order", admin.Write), commands.AllowRule("shop.order", admin.Read)
 

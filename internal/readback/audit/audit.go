@@ -59,6 +59,9 @@ type Options struct {
 	Rules map[string]Fingerprint
 	// Deletes is set if after_publish removes rows. The cleanup then waits for the audit.
 	Deletes bool
+	// ReleasesUncovered lets the cleanup delete from a polled table that the audit cannot cover, as it would without the
+	// audit. Otherwise the rows of such a table are kept, and Status reports that as a problem.
+	ReleasesUncovered bool
 	// OpenRows finds the MySQL server and lists the outbox tables. The list also includes the tables of the given rules,
 	// which have been removed from the configuration. If the reader has a connection, it is closed when the context ends.
 	OpenRows func(context.Context, rulehistory.Rules) (*outboxread.Reader, error)
@@ -345,15 +348,24 @@ func (a *Auditor) ReleasedThrough(table binlog.TableName) time.Time {
 	//   - From switch-mode until the next pass ends (ModeSwitched), the last rows may have been polled.
 	//   - The cursor may be absent only because the table cannot be read.
 	isUnaudited := c == nil && (a.state.Position == nil || a.state.ModeSwitched || a.failingTables.Has(table))
+	isExempt := a.opts.ReleasesUncovered && a.isUncovered(table)
 	if c != nil {
 		through = earliest(through, c.SuspendedAt)
 	}
 	a.mu.Unlock()
 
-	if isUnaudited {
+	if isUnaudited && !isExempt {
 		return time.Time{}
 	}
 	return through
+}
+
+// isUncovered reports whether the last pass found that it cannot cover a table. The caller holds mu.
+func (a *Auditor) isUncovered(table binlog.TableName) bool {
+	wanted := table.String()
+	return slices.ContainsFunc(a.state.UncoveredTables, func(name string) bool {
+		return name == wanted || a.foldCase && strings.EqualFold(name, wanted)
+	})
 }
 
 // Unread returns an SQL condition that selects the rows of a table which the audit has not read yet. The cleanup must

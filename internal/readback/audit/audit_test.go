@@ -218,6 +218,31 @@ func TestNothingUnprovedIsShownAsVerified(t *testing.T) {
 	}
 }
 
+func TestTheDefaultAuditHoldsBackOnlyTablesThatItCanCover(t *testing.T) {
+	t.Parallel()
+	through, table := time.Now(), binlog.TableName{Schema: "a", Name: "b"}
+	for name, c := range map[string]struct {
+		byDefault, foldCase bool
+		uncovered           string
+		released, problem   bool
+	}{
+		"by default":              {byDefault: true, uncovered: "a.b", released: true},
+		"asked for":               {uncovered: "a.b", problem: true},
+		"another table":           {byDefault: true, uncovered: "a.c"},
+		"another case":            {byDefault: true, uncovered: "a.B"},
+		"a server that folds too": {byDefault: true, uncovered: "a.B", foldCase: true, released: true},
+	} {
+		a := New(&Options{Deletes: true, ReleasesUncovered: c.byDefault}, nil, noLosses)
+		a.state, a.foldCase = state{Through: through, Passes: 1, UncoveredTables: []string{c.uncovered}}, c.foldCase
+		a.tables = []relay.AuditTable{{Table: c.uncovered}}
+
+		st, got := a.Status(), releasedThrough(a, table)
+		if got.Equal(through) != c.released || (len(st.Problems) > 0) != c.problem || st.Verified {
+			t.Errorf("%s: released through %v, with %+v", name, got, st)
+		}
+	}
+}
+
 func TestUnknownRowsHoldDeletingBack(t *testing.T) {
 	t.Parallel()
 	id, _ := gtid.Parse(server + ":7")

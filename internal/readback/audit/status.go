@@ -104,8 +104,8 @@ func (a *Auditor) Status() relay.AuditStatus {
 
 	st.Problems = append(st.Problems,
 		a.failingTables.Problems("cannot audit", "its new rows are not audited"+cleanupNote)...)
-	// A table that the audit cannot cover is a problem only if the cleanup is supposed to delete rows.
-	if len(uncovered) > 0 && a.opts.Deletes {
+	// A table that the audit cannot cover is a problem only if the cleanup waits for it.
+	if len(uncovered) > 0 && a.opts.Deletes && !a.opts.ReleasesUncovered {
 		warn(problem.Problem{
 			Code: problem.AuditUnknown, Reason: "not_covered",
 			What: fmt.Sprintf("table %s is %s; the relay does not delete the published rows of such a table",

@@ -137,7 +137,8 @@ func (p *pass) recordUnreadTables() {
 		case slices.Contains(p.previous.UncoveredTables, name):
 			// The cleanup deletes nothing from a polled table that has no cursor (see ReleasedThrough). The new cursor would let
 			// retention delete the unchecked rows. They can be of any age, so the possible loss starts at the Unix epoch.
-			if p.coverage[i].Covered && t.Policy.Retention > 0 {
+			// With ReleasesUncovered, retention has been deleting such rows all along.
+			if p.coverage[i].Covered && t.Policy.Retention > 0 && !p.opts.ReleasesUncovered {
 				p.unchecked.add(1, "the rows of table "+name+" from before it was covered", blockCleanup)
 				p.unchecked.oldest = time.Unix(0, 0)
 			}

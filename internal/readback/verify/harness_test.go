@@ -118,12 +118,17 @@ func (s *system) command(args ...string) *exec.Cmd {
 	if strings.HasPrefix(s.top, "sources:") {
 		address = ""
 	}
+	// The tests lose rows on purpose, and it is verify that must find them.
+	top := s.top
+	if !strings.Contains(top, "audit:") {
+		top += "\naudit: {enabled: false}"
+	}
 	config := fmt.Sprintf(`name: r%s
 source: {%s user: root, start: latest, heartbeat: 1s%s}
 tables: [{table: "$DB.%s", %s}]
 kafka: {brokers: [%q]%s}
 http: {address: "127.0.0.1:0"}
-%s`, s.database[len(s.database)-8:], address, s.source, s.table, s.rule, s.broker.Addrs()[0], s.kafka, s.top)
+%s`, s.database[len(s.database)-8:], address, s.source, s.table, s.rule, s.broker.Addrs()[0], s.kafka, top)
 	f, err := os.CreateTemp(s.dir, "*.yaml")
 	s.must(err)
 	defer f.Close()

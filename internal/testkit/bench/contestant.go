@@ -96,6 +96,7 @@ kafka:
 checkpoint: {path: %s}
 http: {address: "127.0.0.1:%d"}
 on_halt: exit
+audit: {enabled: false} # publishing only; the contestants with the audit turn it on
 `, source, database, table, topic, strings.Join(s.Brokers, ", "), filepath.Join(dir, "checkpoint"), port)
 	path := filepath.Join(dir, "outbox-relay.yaml")
 	return path, os.WriteFile(path, []byte(text), 0o600)

@@ -31,12 +31,13 @@ func recommendedRule(t *testing.T) rule {
 
 	var config struct {
 		Tables []rule
-		Audit  struct{ Enabled bool }
+		Audit  struct{ Enabled *bool }
 	}
 	if err := yaml.Unmarshal([]byte(block), &config); err != nil {
 		t.Fatal(err)
 	}
-	if len(config.Tables) != 1 || !config.Audit.Enabled {
+	auditIsOff := config.Audit.Enabled != nil && !*config.Audit.Enabled
+	if len(config.Tables) != 1 || auditIsOff {
 		t.Fatalf("the tests assume one rule and the audit, but the page has:\n%s", block)
 	}
 	return config.Tables[0]

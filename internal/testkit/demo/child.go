@@ -43,7 +43,7 @@ tables:
   - {table: shop.outbox_events, preset: outbox}
 kafka: {brokers: [%q]}
 checkpoint: {path: %q}
-audit: {enabled: true, delay: 2s}
+audit: {delay: 2s}
 http: {address: %q}
 `, c.mysql.Addr(), strings.Join(c.brokers, `", "`), checkpoint, http)
 }

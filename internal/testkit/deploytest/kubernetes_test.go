@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -108,6 +109,25 @@ func TestTheChartPutsAPositionFileOnAPersistentVolume(t *testing.T) {
 		out := output(t, render(t, "--set", set))
 		if strings.Contains(out, "kind: PersistentVolumeClaim") != want || strings.Contains(out, "claimName") != want {
 			t.Errorf("%s: want a persistent volume: %t, got:\n%s", set, want, out)
+		}
+	}
+}
+
+func TestTheChartTurnsTheAuditOffOnlyIfPodsCannotKeepItsProgress(t *testing.T) {
+	t.Parallel()
+	off := regexp.MustCompile(`audit:\n(.*delay.*\n)? +enabled: false`)
+	for set, want := range map[string]bool{
+		"replicas=1":              false,
+		"config.source.mode=poll": false,
+		"config.source.mode=poll,replicas=2,config.checkpoint.store=mysql": false,
+
+		"config.source.mode=poll,replicas=2":                       true,
+		"config.source.mode=poll,replicas=2,config.audit.delay=5s": true,
+		"config.source.mode=poll,strategy.type=RollingUpdate":      true,
+		"config.audit.enabled=false":                               true,
+	} {
+		if out := output(t, render(t, "--set", set)); off.MatchString(out) != want {
+			t.Errorf("%s: want the audit off: %t, got:\n%s", set, want, out)
 		}
 	}
 }

@@ -192,8 +192,18 @@ func (s *Site) config(o RelayOptions) string {
 	if s.o.SaveInterval > 0 {
 		fmt.Fprintf(&b, ", interval: %s", s.o.SaveInterval)
 	}
-	fmt.Fprintf(&b, "}\nhttp: {address: \"127.0.0.1:0\"}\n%s\n", s.o.Config)
+	fmt.Fprintf(&b, "}\nhttp: {address: \"127.0.0.1:0\"}\n%s\n", auditOnlyIfNamed(s.o.Config))
 	return b.String()
+}
+
+// auditOnlyIfNamed turns the audit off in top-level YAML that has no audit section. Most tests of a site count the
+// relay's connections or statements, wait for deletes, or lose rows on purpose to test another detector. A second reader
+// would change what they observe. "audit: {}" selects the relay's default.
+func auditOnlyIfNamed(config string) string {
+	if strings.Contains("\n"+config, "\naudit:") {
+		return config
+	}
+	return config + "\naudit: {enabled: false}"
 }
 
 // Stop asks the process to end by SIGTERM and waits for it. When ctx ends first the process is killed.

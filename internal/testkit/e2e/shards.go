@@ -128,7 +128,8 @@ func (s *Shards) Start(ctx context.Context, o RelayOptions) (*Relay, error) {
 		fmt.Fprintf(&b, "  - {name: %s, address: %q}\n", x.Name, x.Addr())
 	}
 	fmt.Fprintf(&b, "tables: [{table: \"app.%%_outbox\", topic: %q}]\nkafka: {brokers: [\"%s\"]}\n", s.Topic, strings.Join(s.o.Kafka.Addrs(), `", "`))
-	fmt.Fprintf(&b, "checkpoint: {path: %q}\nhttp: {address: \"127.0.0.1:0\"}\n%s\n", filepath.Join(s.Dir, "{name}.checkpoint"), s.o.Config)
+	fmt.Fprintf(&b, "checkpoint: {path: %q}\nhttp: {address: \"127.0.0.1:0\"}\n%s\n",
+		filepath.Join(s.Dir, "{name}.checkpoint"), auditOnlyIfNamed(s.o.Config))
 	r := &Relay{}
 	if err := r.start(binary, filepath.Join(s.Dir, fmt.Sprintf("relay-%d", len(s.relays)+1)), b.String(), o); err != nil {
 		return nil, err

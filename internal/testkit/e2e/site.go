@@ -50,7 +50,8 @@ type SiteOptions struct {
 	TransactionTimeout time.Duration
 	// Rules is YAML of more rules, each line a member of the list; <database> in it is replaced.
 	Rules string
-	// Config is YAML that is added to the relay's configuration, at its top level.
+	// Config is YAML that is added to the relay's configuration, at its top level. The audit is off unless Config has
+	// an audit section.
 	Config string
 	// NoTopics leaves the topics uncreated, for tests of missing ones.
 	NoTopics bool

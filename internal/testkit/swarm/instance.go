@@ -178,6 +178,7 @@ func (r *run) baseConfig() section {
 		"name": r.kafka.name, "source": source, "kafka": kafka, "http": section{"address": "127.0.0.1:0"},
 		"checkpoint": section{"store": p.setup["store"], "path": r.checkpointFile(), "interval": "200ms"},
 	}
+	config["audit"] = section{"enabled": false}
 	if p.is("audit", "on") {
 		config["audit"] = section{"enabled": true, "delay": auditDelay.String()}
 	}

@@ -106,5 +106,9 @@ Takes a configuration, and fails if a required key is missing. The schema cannot
     {{- fail (printf "config.checkpoint.path must be in %s, the persistent volume" $dir) }}
   {{- end }}
 {{- end }}
+{{- /* Polling pods that each have a file cannot keep the audit's progress, so the audit stays off. */}}
+{{- if and (include "outbox-relay.fileStore" $config) (not (include "outbox-relay.persistent" .)) }}
+  {{- $config = merge $config (dict "audit" (dict "enabled" false)) }}
+{{- end }}
 {{- toYaml $config }}
 {{- end }}
