@@ -52,7 +52,8 @@ type TablePolling struct {
 	LockedUntil string `json:"LockedUntil" yaml:"locked_until"`
 	// Processing is the status of a claimed row; empty means PROCESSING.
 	Processing string `json:"Processing" yaml:"processing"`
-	// OrderBy names the column in whose order rows are published; empty means the primary key.
+	// OrderBy names the column in whose order rows are published. Empty means the AUTO_INCREMENT column, or else
+	// the creation time if the primary key is not a number, or else that key.
 	OrderBy string `json:"OrderBy" yaml:"order_by"`
 	// TimeZone is the IANA zone of the table's DATETIME values; empty means the server's.
 	TimeZone string `json:"TimeZone" yaml:"time_zone"`

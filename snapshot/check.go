@@ -48,7 +48,7 @@ func Check(ctx context.Context, l binlog.Login, tables []Table) ([]Found, error)
 
 func check(ctx context.Context, c *mysqlconn.Conn, t *Table, user string) (Found, error) {
 	f := Found{Table: t.Name.String()}
-	p, err := t.plan(ctx, c)
+	p, err := t.plan(ctx, c, nil)
 	switch {
 	case binlog.TableDenied(err): // MySQL answers so for a missing table too
 		grant := "GRANT SELECT ON " + sqlname.QuoteTable(t.Name) + " TO " + quote.SQL(user) + "@'%'"

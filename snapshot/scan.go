@@ -72,7 +72,7 @@ func (r *Reader) survey(ctx context.Context) error {
 func (r *Reader) findLast(ctx context.Context, t *Table) (*rowscan.Plan, json.RawMessage, error) {
 	for {
 		if r.scan == nil {
-			p, err := r.describe(ctx, t)
+			p, err := r.describe(ctx, t, nil)
 			if p == nil {
 				return nil, nil, err
 			}
@@ -101,14 +101,14 @@ func (r *Reader) announce(t *Table, p *rowscan.Plan) {
 	r.log.Info("snapshot of a table starts",
 		"table", t.Name.String(), "key", strings.Join(p.KeyNames(), ", "), "rows_estimated", estimated)
 	if !t.inCommitOrder(p) {
-		r.log.Warn("the snapshot's key is not AUTO_INCREMENT, so rows are not in commit order; set snapshot.order_by",
+		r.log.Warn("the snapshot's order may differ from commit order; see snapshot.order_by",
 			"table", t.Name.String(), "key", p.KeyNames()[0])
 	}
 }
 
-// describe returns the plan of a table, or nil if it does not exist.
-func (r *Reader) describe(ctx context.Context, t *Table) (*rowscan.Plan, error) {
-	p, err := t.plan(ctx, r.conn)
+// describe returns the plan of a table, or nil if it does not exist. begun is as in Table.plan.
+func (r *Reader) describe(ctx context.Context, t *Table, begun []string) (*rowscan.Plan, error) {
+	p, err := t.plan(ctx, r.conn, begun)
 	if p == nil && err == nil {
 		r.log.Warn("the table does not exist; its snapshot is empty", "table", t.Name.String())
 	}
@@ -174,7 +174,7 @@ func (r *Reader) open(ctx context.Context) error {
 
 // resume begins a scan of the rows that remain in the current table. It reports false if that does not exist.
 func (r *Reader) resume(ctx context.Context, t *Table) (bool, error) {
-	p, err := r.describe(ctx, t)
+	p, err := r.describe(ctx, t, r.at.Tables[0].Key)
 	if err != nil {
 		return false, r.refuse(t, err)
 	}

@@ -4,11 +4,14 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"outbox-relay/binlog"
+	"outbox-relay/binlog/event"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/sqlname"
+	"outbox-relay/internal/table/naming"
 	"outbox-relay/internal/table/rowscan"
 )
 
@@ -17,8 +20,10 @@ type Table struct {
 	Name    binlog.TableName
 	ID      string // its name in the progress; empty for that of Name
 	Where   string // a condition in SQL that rows have to meet; empty for all
-	OrderBy string // a column by which rows are read; empty for the key alone
-	Chunk   int    // rows that one statement reads at most; 0 means DefaultChunk
+	OrderBy string // a column by which rows are read; empty for naming.InsertOrder
+	// CreatedAt is the configured column with the time of the insert. It may be empty; see naming.InsertOrder.
+	CreatedAt string
+	Chunk     int // rows that one statement reads at most; 0 means DefaultChunk
 	// JSONTypes looks up the types of JSON values whose text is ambiguous; see jsonb.Unsure. It costs one statement
 	// for each row that has such a value.
 	JSONTypes bool
@@ -49,13 +54,29 @@ func (t *Table) filter() []string {
 }
 
 // plan looks up the table's columns and key, and returns nil if it does not exist. A table that cannot be read is a
-// *Fault.
-func (t *Table) plan(ctx context.Context, c *mysqlconn.Conn) (*rowscan.Plan, error) {
+// *Fault. begun has the key columns of an unfinished snapshot of the table, if there is one.
+func (t *Table) plan(ctx context.Context, c *mysqlconn.Conn, begun []string) (*rowscan.Plan, error) {
 	p, err := rowscan.OpenPlan(ctx, c, t.Name, t.OrderBy)
 	if binlog.TableMissing(err) {
 		return nil, nil
 	}
+	if err == nil && t.OrderBy == "" {
+		p, err = t.defaultOrder(p, begun)
+	}
 	return p, t.asFault(err)
+}
+
+// defaultOrder returns the plan of a table without OrderBy. An unfinished snapshot keeps the order in which it began
+// for as long as the table allows that, because its progress means nothing in any other order. The default can change
+// meanwhile, for example when a column is added.
+func (t *Table) defaultOrder(byKey *rowscan.Plan, begun []string) (*rowscan.Plan, error) {
+	described := byKey.Described()
+	if len(begun) > 0 {
+		if p, err := rowscan.PlanOf(described, begun[0]); err == nil && slices.Equal(p.KeyNames(), begun) {
+			return p, nil
+		}
+	}
+	return rowscan.PlanOf(described, naming.InsertOrder(described, t.CreatedAt))
 }
 
 // asFault returns a *Fault if err means that the table cannot be read as it is configured, and otherwise err.
@@ -80,7 +101,17 @@ func (t *Table) scan(p *rowscan.Plan) *rowscan.Scan {
 	return &rowscan.Scan{Plan: p, Query: q, Follow: true}
 }
 
-// inCommitOrder reports whether the key roughly follows the inserts: it is AUTO_INCREMENT, or the user chose it.
+// inCommitOrder reports whether the key roughly follows the inserts: the user chose it, or it begins with the
+// AUTO_INCREMENT column or with a creation time that is fine enough to tell two inserts apart.
 func (t *Table) inCommitOrder(p *rowscan.Plan) bool {
-	return t.OrderBy != "" || p.AutoIncrement()
+	if t.OrderBy != "" || p.AutoIncrement() {
+		return true
+	}
+
+	created := naming.CreationTime(p.Described(), t.CreatedAt)
+	if created == nil || created.Name != p.KeyNames()[0] {
+		return false
+	}
+	const microseconds = 6 // the Meta of a time is its number of fractional digits
+	return created.Meta == microseconds || created.Type == event.ColumnLongLong
 }

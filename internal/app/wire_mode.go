@@ -82,7 +82,7 @@ func trickleSaveInterval(cfg *config.Config) time.Duration {
 func wirePolling(o *relay.Options, cfg *config.Config, flags setup.RunOptions) {
 	log := o.Logger
 	options := setup.PollOptions(cfg, log)
-	options.ReadOnly = o.AfterPublish == nil
+	options.ReadOnly, options.TempDir = o.AfterPublish == nil, setup.WritableSpoolDir(cfg)
 	if flags.DryRun {
 		options = options.ForDryRun()
 	}

@@ -14,16 +14,18 @@ import (
 const utf8mb4 = 255
 
 var columnTypes = map[string]event.Column{
-	"serial": {Type: event.ColumnLongLong, PrimaryKey: true},
-	"key":    {Type: event.ColumnVarchar, Meta: 144, Collation: utf8mb4, PrimaryKey: true},
-	"uuid":   {Type: event.ColumnString, Meta: 16, Collation: event.CollationBinary, PrimaryKey: true},
-	"bool":   {Type: event.ColumnTiny},
-	"int":    {Type: event.ColumnLong},
-	"char":   {Type: event.ColumnVarchar, Meta: 256, Collation: utf8mb4},
-	"text":   {Type: event.ColumnBlob, Meta: 2, Collation: utf8mb4},
-	"json":   {Type: event.ColumnJSON, Meta: 4},
-	"time":   {Type: event.ColumnDatetime},
-	"time?":  {Type: event.ColumnDatetime, Nullable: true},
+	"serial":   {Type: event.ColumnLongLong, PrimaryKey: true},
+	"key":      {Type: event.ColumnVarchar, Meta: 144, Collation: utf8mb4, PrimaryKey: true},
+	"uuid":     {Type: event.ColumnString, Meta: 16, Collation: event.CollationBinary, PrimaryKey: true},
+	"number":   {Type: event.ColumnLongLong, PrimaryKey: true},
+	"sequence": {Type: event.ColumnLongLong},
+	"bool":     {Type: event.ColumnTiny},
+	"int":      {Type: event.ColumnLong},
+	"char":     {Type: event.ColumnVarchar, Meta: 256, Collation: utf8mb4},
+	"text":     {Type: event.ColumnBlob, Meta: 2, Collation: utf8mb4},
+	"json":     {Type: event.ColumnJSON, Meta: 4},
+	"time":     {Type: event.ColumnDatetime},
+	"time?":    {Type: event.ColumnDatetime, Nullable: true},
 }
 
 // newTable returns an empty table. Each column is its name, a key of columnTypes, and perhaps its default.
@@ -33,7 +35,10 @@ func newTable(name, columns string) *table {
 	for definition := range strings.SplitSeq(columns, ",") {
 		parts := append(strings.Fields(definition), "")
 		c := catalog.Column{Column: columnTypes[parts[1]], FullType: parts[1], Default: parts[2]}
-		c.Name, c.AutoIncrement, c.Indexed = parts[0], parts[1] == "serial", c.PrimaryKey
+		c.Name, c.AutoIncrement, c.Indexed = parts[0], parts[1] == "serial" || parts[1] == "sequence", c.PrimaryKey
+		if c.PrimaryKey {
+			described.Indexes = []catalog.Index{{Name: "PRIMARY", Columns: []string{c.Name}}}
+		}
 		described.Columns = append(described.Columns, c)
 	}
 	t := &table{

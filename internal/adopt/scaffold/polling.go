@@ -1,6 +1,7 @@
 package scaffold
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -102,19 +103,29 @@ func isTime(c *event.Column) bool {
 	return c != nil && (c.Type == event.ColumnDatetime || c.Type == event.ColumnTimestamp)
 }
 
-// chooseOrder finds the order of the inserts. A key from the application may be random, or come in blocks.
+// chooseOrder decides the order in which the rows are polled.
 func (t *table) chooseOrder() {
-	key := t.only(isKey)
-	switch created := t.createdAt(); {
-	case key != nil && key.Name == t.autoIncrement:
+	t.rule.Poll.OrderBy = t.orderBy()
+	switch column := cmp.Or(t.rule.Poll.OrderBy, t.defaultOrder()); {
 	case t.autoIncrement != "":
-		t.rule.Poll.OrderBy = t.autoIncrement
-	case created != nil:
-		t.rule.Poll.OrderBy = created.Name
-		t.note("Rows with equal %s are polled in primary key order. An AUTO_INCREMENT column is exact.", created.Name)
+	case column != "":
+		t.note("Rows with equal %s are polled in primary key order. An AUTO_INCREMENT column is exact.", column)
 	default:
 		t.note("Rows are polled in primary key order. If that key is random, set poll.order_by to an indexed column.")
 	}
+}
+
+// defaultOrder returns the column by which the relay sorts the table without an order_by, or "" for the key.
+func (t *table) defaultOrder() string { return naming.InsertOrder(t.described, t.rule.Poll.CreatedAt) }
+
+// orderBy returns the order_by that the table needs, or "" if the default is as good. The relay trusts a numeric key,
+// but numbers that the application assigns may come in blocks, so init prefers the creation time to them.
+func (t *table) orderBy() string {
+	created := naming.CreationTime(t.described, t.rule.Poll.CreatedAt)
+	if created == nil || t.autoIncrement != "" || t.defaultOrder() != "" {
+		return ""
+	}
+	return created.Name
 }
 
 // chooseQueues limits the rule of a table that holds several queues, so that the jobs of workers are not deleted.

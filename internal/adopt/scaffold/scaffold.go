@@ -197,8 +197,8 @@ func (t *table) choose(polls bool) error {
 		return nil
 	}
 	// A snapshot may come later. verify reads in this order too, which is slow without an index.
-	if order := t.snapshotOrder(); order != nil && t.facts(order).Indexed {
-		t.rule.Snapshot.OrderBy = order.Name
+	if order := t.orderBy(); order != "" && t.described.Column(order).Indexed {
+		t.rule.Snapshot.OrderBy = order
 	}
 	if delay := t.find(delayNames); delay != nil {
 		t.note("Rows are published at once. To wait for %s, run init with --set source.mode=poll.", delay.Name)

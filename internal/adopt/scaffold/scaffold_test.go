@@ -112,11 +112,13 @@ func TestPollingMarksOnlyByAStatusThatItUnderstands(t *testing.T) {
 	}
 }
 
-func TestPollingFollowsTheOrderOfInserts(t *testing.T) {
+func TestPollingGetsAnOrderOnlyIfTheDefaultMayNotFollowTheInserts(t *testing.T) {
 	for columns, want := range map[string]string{
-		"id serial, created_at time":                "",
-		"id key, updated_at time, occurred_on time": "occurred_on",
-		"id key, updated_at time":                   "",
+		"id serial, created_at time":                   "",
+		"id key, updated_at time, occurred_on time":    "", // the relay finds that column itself
+		"id key, seq sequence, created_at time":        "",
+		"id number, updated_at time, occurred_on time": "occurred_on",
+		"id key, updated_at time":                      "",
 	} {
 		p := propose(t, config.ModePoll, "", newTable("a.outbox", columns+", payload json, sent_at time?"))
 		if got := p.Config.Tables[0].Poll.OrderBy; got != want {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"reflect"
 
-	"outbox-relay/binlog/event"
 	"outbox-relay/config"
 	"outbox-relay/internal/adopt/production"
 	"outbox-relay/internal/mysql/mysqlconn"
@@ -215,25 +214,11 @@ func (p *Proposal) ask(t *table, format string, args ...any) {
 
 // orderSnapshot makes a snapshot follow the inserts, or says that it cannot.
 func (t *table) orderSnapshot() {
-	if order := t.snapshotOrder(); order != nil {
-		t.rule.Snapshot.OrderBy = order.Name
-	} else if t.autoIncrement == "" && t.hasKey() && t.hasRecords {
+	t.rule.Snapshot.OrderBy = t.orderBy()
+	if t.rule.Snapshot.OrderBy == "" && t.defaultOrder() == "" && t.autoIncrement == "" && t.hasKey() && t.hasRecords {
 		t.warn("the backlog is published in the order of the primary key; if that is random, set snapshot.order_by " +
 			"to a column that follows the inserts, or let the existing publisher finish its backlog")
 	}
-}
-
-// snapshotOrder returns the column that follows the inserts better than the primary key, or nil.
-func (t *table) snapshotOrder() *event.Column {
-	trial := *t // keeps the settings and notes of polling out of the proposal
-	trial.chooseOrder()
-	if order := t.find(trial.rule.Poll.OrderBy); order != nil {
-		return order
-	}
-	if times := t.creationTimes(); len(times) > 0 && t.autoIncrement == "" {
-		return times[0]
-	}
-	return nil
 }
 
 // backlog tells unsent rows from the others. It does not count them.

@@ -101,8 +101,9 @@ func TestTheStatusIsWrittenIntoTheRule(t *testing.T) {
 
 func TestABacklogFollowsTheInserts(t *testing.T) {
 	for columns, want := range map[string]string{
-		"id uuid, created_at time?":  "created_at",
-		"id key, created_at int":     "created_at",
+		"id uuid, created_at time?":  "", // the relay finds that column itself
+		"id key, created_at int":     "",
+		"id number, created_at int":  "created_at",
 		"id serial, created_at time": "",
 	} {
 		outbox := newTable("a.outbox", columns+", payload json, sent int")

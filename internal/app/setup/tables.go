@@ -32,7 +32,7 @@ func SnapshotTables(cfg *config.Config, names []string) (out []snapshot.Table) {
 		if len(rules) > 0 {
 			s := rules[0].Snapshot
 			one.Where = s.Where
-			one.OrderBy = s.OrderBy
+			one.OrderBy, one.CreatedAt = s.OrderBy, rules[0].Poll.CreatedAt
 			one.Chunk = s.Chunk
 		}
 		one.JSONTypes = slices.ContainsFunc(rules, needsJSONTypes)

@@ -10,7 +10,9 @@ import (
 	"time"
 
 	"outbox-relay/binlog/event"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/table/naming"
 	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/table/rowscan"
 	"outbox-relay/snapshot"
@@ -34,10 +36,13 @@ type Scan struct {
 	// ConnCache, if set, supplies the connection of the previous scan, and keeps the connection for the next scan.
 	ConnCache *ConnCache
 
-	// InOrder asks for the rows in the order in which they were written. The rows are then sorted by the time column,
-	// unless the table already has such an order: an AUTO_INCREMENT key, snapshot.order_by, or a numeric key by which the
-	// relay polls.
+	// InOrder asks for the rows in the order in which they were written. Without Table.OrderBy, they are then sorted as
+	// in a snapshot or a poll; see tableScan.insertOrder.
 	InOrder bool
+
+	// PreferAutoIncrement reads a table without Table.OrderBy in the order of its AUTO_INCREMENT column, even if that is
+	// not its key. Unlike InOrder, it never sorts by a time, which may be the same for several rows.
+	PreferAutoIncrement bool
 
 	// ChunkRows, if positive, lowers the number of rows that one transaction reads. It is meant for a slow caller.
 	ChunkRows int
@@ -205,13 +210,16 @@ func (s *tableScan) prepare(ctx context.Context) error {
 		s.time.includesOtherZones = !s.time.usesServerZone && (!s.time.zoneIsConfigured || how.AnyZone)
 	}
 
-	// Choose the order. If the caller wants the order of the INSERTs and the key does not provide it, sort by time.
-	// isAutoIncrement means that the key begins with the AUTO_INCREMENT column. It stays valid, because the plan is
-	// replaced only if isAutoIncrement is false.
+	// Choose the order. isAutoIncrement means that the key begins with the AUTO_INCREMENT column. It stays valid, because
+	// the plan is replaced only if isAutoIncrement is false.
 	isAutoIncrement := s.plan.AutoIncrement()
 	polledByNumber := how.InOrder && s.polledByNumber(columns)
-	if how.InOrder && !isAutoIncrement && !polledByNumber && s.orderBy == "" && s.time != nil {
-		s.orderBy = s.time.Name
+	if !isAutoIncrement && s.orderBy == "" {
+		if how.InOrder {
+			s.orderBy = s.insertOrder(described, polledByNumber)
+		} else if how.PreferAutoIncrement {
+			s.orderBy = naming.InsertOrder(described, outbox.Unused)
+		}
 		if s.plan, err = rowscan.PlanOf(described, s.orderBy); err != nil {
 			return err
 		}
@@ -303,6 +311,17 @@ func (s *tableScan) selectNeededColumns() {
 	}
 
 	s.query.Wants = func(column int) bool { return rules.Reads(column) || slices.Contains(needed, column) }
+}
+
+// insertOrder returns the column for Scan.InOrder, or "" for the key. It is the column by which a snapshot or a poll
+// sorts. Where those use a key that is not AUTO_INCREMENT, the time column takes its place, unless the relay polls by
+// that key: binlog mode has published the rows in commit order, and ids that come in blocks do not follow that.
+func (s *tableScan) insertOrder(described *catalog.Table, polledByNumber bool) string {
+	column := naming.InsertOrder(described, cmp.Or(s.selection.TimeColumn, s.table.CreatedAt))
+	if column == "" && !polledByNumber && s.time != nil {
+		return s.time.Name
+	}
+	return column
 }
 
 // polledByNumber reports whether the relay polls the table, and the key begins with a numeric id. Such ids are assumed

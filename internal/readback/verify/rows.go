@@ -50,7 +50,7 @@ func (src *rowSource) eachRow(ctx context.Context, visit func(*outboxread.Row) e
 	}
 
 	// The empty Scan asks for no particular order. A trace may not need the binlog once it has searched the tables.
-	err := src.eachTableRow(ctx, outboxread.Scan{}, visit)
+	err := src.eachTableRow(ctx, outboxread.Scan{PreferAutoIncrement: true}, visit)
 	if err != nil || !src.readsBinlog() || src.isTrace() && !src.traceNeedsBinlog() {
 		return err
 	}

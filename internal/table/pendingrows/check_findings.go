@@ -118,11 +118,12 @@ func (l *layout) orderFinding(ctx context.Context, c *conn) (*checks.Result, err
 		// The primary key follows the order of the inserts. It is either the sort key itself, or it orders the rows that
 		// have the same value of poll.order_by, so a coarse value does no harm.
 		return nil, nil
-	case l.settings.OrderBy == "":
+	case l.ordered == l.byID:
 		f.What = strings.Join(keys, ", ") +
 			" is not AUTO_INCREMENT, so its order may not be the one in which rows were written"
 	default:
-		coarse, err := l.isCoarseTime(ctx, c, column, is(l.createdAt) || is(l.availableAt))
+		knownTime := is(l.createdAt) || is(l.availableAt)
+		coarse, err := l.isCoarseTime(ctx, c, column, knownTime)
 		if !coarse {
 			return nil, err
 		}

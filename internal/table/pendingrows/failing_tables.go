@@ -47,7 +47,7 @@ func (p *Poller) handlePollError(ctx context.Context, t *table, err error, fresh
 	}
 
 	err = p.opts.Grants.Advise(p.conn.Conn, err, t.name)
-	t.queue = nil
+	t.discardQueue()
 	t.failsWhileEmpty = !transient && !unreadable && p.isEmptyPatternMatch(ctx, t)
 	t.halt = nil
 	if !transient { // a halt stops every table, so the GRANT statements in its advice cover them all

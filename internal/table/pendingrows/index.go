@@ -12,13 +12,14 @@ import (
 	"outbox-relay/internal/problem/checks"
 )
 
-// index describes the index through which a table's pending rows are found in order.
+// index describes the index through which a table's pending rows are found.
 type index struct {
 	name     string // empty if there is none
 	filtered bool   // the index also has columns of the filter, so it skips ignored rows
-	// byTime is set if the index sorts the rows by this time column, instead of in the order of polling. Such an index
-	// serves only the backlog metrics.
-	byTime *event.Column
+	// inOrder is set if the index has the order of polling. Otherwise the server sorts the pending rows for each scan.
+	inOrder bool
+	// sortedBy, if set, replaces the order of polling by that of the index. It is only for the backlog metrics.
+	sortedBy *event.Column
 }
 
 // stateColumn returns the column that tells pending rows from published ones, or nil.
@@ -32,12 +33,23 @@ func (l *layout) stateColumns() []string {
 	return nil
 }
 
-// findIndex chooses the index for scans. In a suitable index, the first sort column is preceded by the state column,
-// and otherwise only by columns that the filter tests. The index with the most such columns wins.
+// findIndex chooses the index for scans. If none has the order of polling, one in the order of the primary key at least
+// spares the server the published rows.
+func (l *layout) findIndex() index {
+	if best := l.indexSortedBy(l.ordered.KeyNames()[0]); best.name != "" {
+		best.inOrder = true
+		return best
+	}
+	return l.indexSortedBy(l.Key[0].Name)
+}
+
+// indexSortedBy finds an index that returns the pending rows in the order of a column. In a suitable index, that column
+// is preceded by the state column, and otherwise only by columns that the filter tests. The index with the most such
+// columns wins.
 //
 // For example, if the rules test type and rows are polled by id, (status, type) is better than (status). The index
 // (status, created_at) is not suitable.
-func (l *layout) findIndex() index {
+func (l *layout) indexSortedBy(column string) index {
 	indexes := map[string][]string{}
 	for _, x := range l.Described.Indexes {
 		if x.Visible && x.BTree {
@@ -50,7 +62,7 @@ func (l *layout) findIndex() index {
 	best, most := index{}, -1
 	for _, name := range slices.Sorted(maps.Keys(indexes)) {
 		columns := slices.Concat(indexes[name], l.byID.KeyNames()) // InnoDB appends the primary key
-		n := slices.Index(columns, l.ordered.KeyNames()[0])
+		n := slices.Index(columns, column)
 		if n > most && containsAll(tested, columns[:n]) && containsAll(columns[:n], state) {
 			best, most = index{name: name, filtered: n > len(state)}, n
 		}
@@ -59,9 +71,9 @@ func (l *layout) findIndex() index {
 }
 
 // backlogIndex returns the index from which the backlog is measured. Measuring does not need the order of polling, so
-// an index on the state and a time column also serves.
+// an index on the state and a time column, or on the state and the primary key, also serves.
 func (l *layout) backlogIndex() index {
-	if l.index.name != "" {
+	if l.index.inOrder {
 		return l.index
 	}
 
@@ -72,11 +84,11 @@ func (l *layout) backlogIndex() index {
 		leading := append(l.stateColumns(), c.Name)
 		for _, x := range l.Described.Indexes {
 			if x.Visible && x.BTree && slices.Equal(x.Columns[:min(len(leading), len(x.Columns))], leading) {
-				return index{name: x.Name, byTime: c}
+				return index{name: x.Name, sortedBy: c}
 			}
 		}
 	}
-	return index{}
+	return index{name: l.index.name, sortedBy: l.Key[0]}
 }
 
 func containsAll(set, items []string) bool {
@@ -87,7 +99,7 @@ func containsAll(set, items []string) bool {
 func (l *layout) indexWarning() *checks.Result {
 	f := l.newFinding(checks.Warning, "index", "", "")
 	switch {
-	case l.index.name == "":
+	case !l.index.inOrder:
 		f.What = "no index returns its pending rows in order, so a poll may read the whole table"
 		if l.backlogIndex().name == "" {
 			f.What += " and there are no backlog metrics"

@@ -16,6 +16,7 @@ import (
 	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/sqlname"
+	"outbox-relay/internal/table/naming"
 	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/table/rowscan"
 )
@@ -29,7 +30,7 @@ type layout struct {
 	settings   Settings
 	definition string        // the result of the function definition, to detect a migration
 	byID       *rowscan.Plan // reads rows by primary key
-	ordered    *rowscan.Plan // reads rows in the order of polling; the same as byID without poll.order_by
+	ordered    *rowscan.Plan // reads rows in the order of polling; the same as byID if that is the primary key
 
 	availableAt, createdAt, lockedBy, lockedUntil *event.Column // nil if the table has no such column
 	misfit                                        error         // why the settings do not fit the columns, or nil
@@ -63,8 +64,8 @@ func (o *Options) describe(ctx context.Context, c *conn, name binlog.TableName) 
 	}
 
 	l.ordered = l.byID
-	if l.settings.OrderBy != "" {
-		l.ordered, err = rowscan.PlanOf(l.Described, l.settings.OrderBy)
+	if column := cmp.Or(l.settings.OrderBy, naming.InsertOrder(l.Described, l.settings.CreatedAt)); column != "" {
+		l.ordered, err = rowscan.PlanOf(l.Described, column)
 		if errors.As(err, new(rowscan.OrderError)) {
 			return nil, fmt.Errorf("it %w; correct poll.order_by", err)
 		}
@@ -251,7 +252,7 @@ func (o *Options) leaveOutSent(ctx context.Context, c *conn, l *layout) error {
 		sent.Condition(), l.viaPrimaryKey(), outbox.List(l.Key, outbox.Quoted)))
 	if len(first) > 0 && first[0][0] == "1" {
 		l.filter.condition = l.filtered("(" + sent.Condition() + ") IS NOT TRUE")
-		l.startsWithSentRow, l.index.name = true, ""
+		l.startsWithSentRow, l.index = true, index{}
 	}
 	return err
 }

@@ -53,6 +53,12 @@ func (o *Options) oldestAge(ctx context.Context, c *conn, l *layout) (_ time.Dur
 
 // firstDue lists the first due rows, without those that the server can recognize as ignored.
 func (l *layout) firstDue(ctx context.Context, c *conn, limit int) (rows []dueRow, err error) {
+	if l.index.name != "" { // any order serves here, so the server need not sort
+		measured := *l
+		measured.index = l.backlogIndex()
+		l = &measured
+	}
+
 	var ages []string
 	for _, column := range []*event.Column{l.availableAt, l.createdAt} {
 		if column != nil {

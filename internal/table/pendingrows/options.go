@@ -31,6 +31,7 @@ type Options struct {
 	Lease    time.Duration // how long a claim keeps other workers away from a row, unless it is renewed
 	RowLimit int64         // bytes; a larger row is read without its large values
 	Memory   int64         // bytes for remembering the keys of rows that are held back
+	TempDir  string        // for the list of a backlog that no index sorts; empty means the system's
 	ReadOnly bool          // rows are neither leased nor marked, for runs that only print them
 
 	// SkipsSent leaves out the rows that an earlier publisher has marked with an outbox.SentMark. It is only for binlog
@@ -72,7 +73,7 @@ type Settings struct {
 	AvailableAt, CreatedAt, LockedBy, LockedUntil string
 
 	Processing string // the status of a claimed row; empty means PROCESSING
-	OrderBy    string // the column that gives the order of the rows; empty for the primary key
+	OrderBy    string // the column that gives the order of the rows; empty for naming.InsertOrder
 
 	Rules       []router.Rule // the rules that cover the table
 	Ignores     bool          // rows that match no rule are left alone

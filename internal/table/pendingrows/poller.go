@@ -44,6 +44,7 @@ type Poller struct {
 	hooks        Hooks
 	keys         *keyFinder
 	moveInterval time.Duration // how often addressWatch checks the address
+	scanRows     int           // see the constant
 
 	conn         *conn                   // nil while disconnected
 	addressWatch *mysqlconn.AddressWatch // notices if conn's address leads to another server; nil while disconnected
@@ -63,7 +64,7 @@ func New(o Options, hooks Hooks, reg prometheus.Registerer) (*Poller, error) {
 		return nil, err
 	}
 	w := newWriter(&o, hooks.Failed, newHealth(reg))
-	return &Poller{writer: w, hooks: hooks, keys: keys, moveInterval: mysqlconn.MoveInterval}, nil
+	return &Poller{writer: w, hooks: hooks, keys: keys, moveInterval: mysqlconn.MoveInterval, scanRows: scanRows}, nil
 }
 
 // Run marks rows and renews leases until ctx ends. Then it marks what is settled and releases the other claims.
@@ -245,11 +246,10 @@ func (p *Poller) reconnect(ctx context.Context) (err error) {
 		p.opts.Logger.Warn("polling a server that may be a replica", "reason", warning)
 	}
 
-	// After a failover or a restart, the IDs that are queued, cached or in flight may belong to other rows.
+	// After a failover or a restart, the IDs that are cached or in flight may belong to other rows.
 	p.refreshedAt = time.Time{}
 	p.keys.invalidateCache()
 	for _, t := range p.tables {
-		t.queue = nil
 		t.rivalsCheckedAt = time.Time{} // the user-level locks ended with the old connection
 	}
 
@@ -398,6 +398,21 @@ func (p *Poller) scan(ctx context.Context, t *table) error {
 	stillDraining := p.resumeDrainedKeys(t)
 	t.dropForgottenClaims()
 
+	// The rows of a key that has begun to drain must be listed again, and the lookahead would delay that.
+	if stillDraining != nil {
+		t.discardLookahead()
+	}
+	if t.ahead.rows > 0 {
+		result, err := t.lastScan.resume(ctx)
+		if err != nil {
+			return err
+		}
+		if len(result.queue) > 0 {
+			t.startQueue(result, p.opts.Interval)
+			return nil
+		}
+	}
+
 	// A read-only run marks nothing, so its claims stay in t.claimed. To bound their memory, later scans start after the
 	// printed rows, at the price of missing a row that commits late.
 	if p.opts.ReadOnly && len(t.claimed) >= scanRows {
@@ -405,9 +420,10 @@ func (p *Poller) scan(ctx context.Context, t *table) error {
 		clear(t.claimed)
 	}
 
-	s := scanner{
+	s := &scanner{
 		conn: p.conn, table: t, keys: p.keys, stillDraining: stillDraining,
-		availabilitySQL: t.layout.availabilitySQL(p.token), wantRows: max(scanRows/len(p.tables), 100),
+		availabilitySQL: t.layout.availabilitySQL(p.token), wantRows: max(p.scanRows/len(p.tables), 100),
+		listsAhead: !t.layout.index.inOrder && !p.opts.ReadOnly, tempDir: p.opts.TempDir,
 	}
 	s.aside, s.disowned = p.asideClaims(t)
 	result, err := s.run(ctx)
@@ -415,6 +431,9 @@ func (p *Poller) scan(ctx context.Context, t *table) error {
 		return err
 	}
 
+	if t.lastScan = nil; t.ahead.rows > 0 {
+		t.lastScan = s
+	}
 	t.startQueue(result, p.opts.Interval)
 	p.health.polls.Inc()
 	return nil
@@ -474,6 +493,9 @@ func (p *Poller) Close() error {
 	}
 	p.conn.close()
 	p.conn, p.addressWatch = nil, nil
+	for _, t := range p.tables {
+		t.discardQueue() // the next connection may reach a server on which the IDs belong to other rows
+	}
 	p.health.disconnected()
 	return nil
 }

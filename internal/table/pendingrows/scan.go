@@ -54,6 +54,8 @@ type scanner struct {
 	keys            *keyFinder
 	availabilitySQL string // see layout.availabilitySQL
 	wantRows        int    // the size of a page; the scan ends once it has queued half as many rows
+	listsAhead      bool   // queries may list more rows than a page; see lookahead.go
+	tempDir         string // for those rows
 
 	blocked        map[recordKey]struct{}      // the keys whose later rows must be held back
 	aside          map[rowscan.RowID]*Claim    // see writer.asideClaims
@@ -73,6 +75,24 @@ func (s *scanner) run(ctx context.Context) (scanResult, error) {
 	if err == nil && !same {
 		s.keys.invalidateCache()
 		err = s.scanPages(ctx)
+	}
+	return s.scanResult, err
+}
+
+// resume queues the next rows of the table's lookahead, as if the scan had gone on without a pause. The queue is empty
+// if no row is left, or if the rows must be listed again.
+func (s *scanner) resume(ctx context.Context) (scanResult, error) {
+	// Only a scan from the first row can show that the table has caught up, or that a row stays blocked.
+	s.queue, s.blocker, s.hasMore = nil, "", true
+	for s.table.ahead.rows > 0 && len(s.queue) == 0 && !s.tooManyBlocked {
+		if err := s.scanPage(ctx); err != nil {
+			return s.scanResult, err
+		}
+	}
+
+	same, err := s.keys.sameKeys(ctx, s.conn, s.table, s.stalledSamples)
+	if !same {
+		s.queue = nil
 	}
 	return s.scanResult, err
 }
@@ -99,6 +119,7 @@ func (s *scanner) scanPages(ctx context.Context) error {
 // reset starts the scan at the table's first unpublished row. There is no cursor from one scan to the next, because a
 // row can commit after rows with greater IDs.
 func (s *scanner) reset() {
+	s.table.ahead.discard()
 	s.scanResult = scanResult{
 		started: time.Now(), lastSortKey: slices.Clone(s.table.printedUpTo), hasMore: true,
 		stillDraining: s.stillDraining, stalledRows: map[string]int{},
@@ -178,8 +199,17 @@ func (s *scanner) queueOrHoldBack(row *scannedRow) {
 	s.keys.remember(s.table, row)
 }
 
-// listPage selects one page of rows after s.lastSortKey, and advances s.lastSortKey and s.hasMore.
-func (s *scanner) listPage(ctx context.Context) (rows []scannedRow, err error) {
+// listPage returns the next page of rows, from the table's lookahead if that has any, and otherwise from the server.
+func (s *scanner) listPage(ctx context.Context) ([]scannedRow, error) {
+	if s.table.ahead.rows > 0 {
+		return s.table.ahead.take(s.wantRows)
+	}
+	return s.selectPage(ctx)
+}
+
+// selectPage selects one page of rows after s.lastSortKey, and advances s.lastSortKey and s.hasMore. It may add further
+// rows to the table's lookahead.
+func (s *scanner) selectPage(ctx context.Context) (rows []scannedRow, err error) {
 	t, l := s.table, s.table.layout
 	after, err := l.ordered.Between(s.lastSortKey, nil)
 	if err != nil {
@@ -194,9 +224,14 @@ func (s *scanner) listPage(ctx context.Context) (rows []scannedRow, err error) {
 
 	// Claimed rows are still unpublished, so the query returns them too, and the limit must allow for them.
 	limit, room := s.wantRows+len(t.claimed), s.wantRows*idBytes
+	listsAhead := t.aheadRows > 0 && t.ahead.open(s.tempDir)
+	if listsAhead {
+		limit += t.aheadRows
+	}
+
 	err = s.conn.eachRow(ctx, l.firstUnpublishedSQL(values, after, limit), func(values [][]byte) error {
 		limit--
-		if room <= 0 {
+		if room <= 0 && !listsAhead {
 			// The page is full, but the rest of the result must be read for the connection to stay usable.
 			return nil
 		}
@@ -215,11 +250,25 @@ func (s *scanner) listPage(ctx context.Context) (rows []scannedRow, err error) {
 		if t.contended[id] {
 			row.availability = takenElsewhere
 		}
+		if listsAhead && (room <= 0 || len(rows) == s.wantRows) {
+			t.ahead.add(row)
+			return nil
+		}
 		rows = append(rows, row)
 		room -= len(id)
 		return nil
 	})
+
 	// If the query returned as many rows as its limit, or the page ran out of room, further rows may follow.
-	s.hasMore = limit == 0 || room <= 0
+	s.hasMore = limit == 0 || room <= 0 || t.ahead.rows > 0
+	if t.ahead.rows == 0 {
+		t.ahead.discard()
+	}
+	switch {
+	case !s.listsAhead || !s.hasMore:
+		t.aheadRows = 0
+	case t.aheadRows == 0, listsAhead && limit == 0:
+		t.aheadRows = lookaheadGrowth*(s.wantRows+t.aheadRows) - s.wantRows
+	}
 	return rows, err
 }

@@ -28,7 +28,7 @@ func (p *Poller) Avoid(match func(*router.Record) bool) {
 	// The old queues lack the rows that were stalled until now, but may have later rows of the same keys. Those would
 	// overtake the stalled rows, so each table is scanned again.
 	for _, t := range p.tables {
-		t.queue = nil
+		t.discardQueue()
 		t.nextScan = time.Time{}
 		t.caughtUp = false
 	}

@@ -108,7 +108,7 @@ func (l *layout) filtered(conditions ...string) string {
 func (l *layout) firstUnpublishedSQL(values, conditions []string, limit int) string {
 	var list, order, branches []string
 	key := l.ordered.KeyExpressions()
-	if c := l.index.byTime; c != nil {
+	if c := l.index.sortedBy; c != nil {
 		key = []string{quoted(c)}
 		if c == l.createdAt { // a row with NULL has no age, but would sort first
 			conditions = append(slices.Clip(conditions), quoted(c)+" IS NOT NULL")

@@ -51,6 +51,10 @@ type table struct {
 	printedUpTo    json.RawMessage          // in a read-only run, the sort key after which scans start
 	batchSize      int                      // the number of rows in the next claim
 
+	lastScan  *scanner  // the scan that can go on with the rows in ahead
+	ahead     lookahead // the rows that the last query has listed beyond its page
+	aheadRows int       // how many such rows the next query may list
+
 	scanDelay  time.Duration // the pause between the end of the queue and the next scan
 	nextScan   time.Time
 	reachedEnd bool // a scan has reached the end of the table, and its queue was claimed
@@ -103,7 +107,7 @@ func (t *table) open(ctx context.Context, o *Options, c *conn, rules *router.Rou
 
 	l.irrelevant = l.irrelevantColumns(t.binding)
 	t.layout, t.described = l, l.Described
-	t.queue = nil
+	t.discardQueue()
 	t.indexProblem = nil
 	if f := l.indexWarning(); f != nil {
 		t.indexProblem = new(tableWarning(f))
@@ -142,6 +146,17 @@ func (t *table) startQueue(r scanResult, interval time.Duration) {
 	}
 }
 
+// discardQueue forgets the rows that the last scan has listed, so that the next scan starts at the first row.
+func (t *table) discardQueue() {
+	t.queue = nil
+	t.discardLookahead()
+}
+
+func (t *table) discardLookahead() {
+	t.ahead.discard()
+	t.lastScan, t.aheadRows = nil, 0
+}
+
 // shortenQueue compares the rows that a claim asked for, which are the head of the queue, with those that it obtained.
 // It ends the queue before the first missing row, and reports whether a row was missing.
 //
@@ -156,6 +171,7 @@ func (t *table) shortenQueue(ids []rowscan.RowID, obtained []Row) (shortened boo
 		}
 
 		t.queue = t.queue[:min(i, len(t.queue))]
+		t.discardLookahead()
 		t.contended[id] = true
 		t.queueShortened, shortened = true, true
 	}

@@ -79,11 +79,19 @@ func TestInitOrdersPooledIDsByTime(t *testing.T) {
 	s.wantRecords(t, s.run(t, 0, append(args, pollMode)...), want)
 }
 
-func TestInitOrdersALaterSnapshotOfAnEmptyTable(t *testing.T) {
+func TestARandomKeyNeedsNoOrderBy(t *testing.T) {
 	t.Parallel()
 	s := newLayoutSite(t, sandbox.SharedMySQL(t))
-	args := s.initTable(t, "o", "id CHAR(36) PRIMARY KEY, payload TEXT, created_at DATETIME NOT NULL, KEY (created_at)")
-	wantProposed(t, s.run(t, 0, args...), "order_by: created_at")
+	s.start = "snapshot"
+	args := s.initTable(t, "o", "id CHAR(36) PRIMARY KEY, payload TEXT, created_at DATETIME NOT NULL, sent_at DATETIME, "+
+		"KEY (created_at)", "id='b', payload='x', created_at='2020-01-01'", "id='a', payload='y', created_at='2020-01-02'")
+	for _, args := range [][]string{args, append(args, pollMode)} {
+		config := s.run(t, 0, args...)
+		if strings.Contains(config, "order_by") {
+			t.Errorf("init has repeated the default:\n%s", config)
+		}
+		s.wantRecords(t, config, "o b x id=b; o a y id=a")
+	}
 }
 
 func TestInitAsksWhichIDIsTheKey(t *testing.T) {

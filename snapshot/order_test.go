@@ -1,0 +1,84 @@
+package snapshot_test
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"testing"
+
+	"outbox-relay/binlog"
+	"outbox-relay/checkpoint"
+	"outbox-relay/snapshot"
+)
+
+// shuffledRows inserts the values 0 to 39 of v in that order, under random ids. The first five have no time.
+const shuffledRows = "INSERT INTO %s (id, v, created_at) " +
+	"WITH RECURSIVE s AS (SELECT 0 AS i UNION ALL SELECT i + 1 FROM s WHERE i < 39) " +
+	"SELECT LEFT(SHA2(i, 256), 36), i, IF(i < 5, NULL, TIMESTAMPADD(MICROSECOND, i, '2024-01-01')) FROM s"
+
+const randomKey = "id CHAR(36) CHARACTER SET ascii PRIMARY KEY, v INT, created_at DATETIME(6)"
+
+func TestARandomKeyDoesNotShuffleTheRows(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	for table, c := range map[string]struct{ more, order string }{
+		"sequence":  {", seq INT AUTO_INCREMENT UNIQUE", "v"},
+		"indexed":   {", KEY (created_at)", "created_at, id"},
+		"unindexed": {"", "created_at, id"},
+	} {
+		b.exec("CREATE TABLE "+table+" ("+randomKey+c.more+")", fmt.Sprintf(shuffledRows, table))
+		want := b.column("SELECT v FROM " + table + " ORDER BY " + c.order)
+
+		rows, _ := b.all(snapshot.Table{Name: b.name(table), Chunk: 3}, "v")
+		if got := texts(rows); len(got) != 40 || !slices.Equal(got, want) {
+			t.Errorf("%s: got %v, want %v", table, got, want)
+		}
+	}
+}
+
+func TestAnUnfinishedSnapshotKeepsItsOrder(t *testing.T) {
+	t.Parallel()
+	b := newBench(t, "CREATE TABLE t ("+randomKey+", seq INT AUTO_INCREMENT UNIQUE)", fmt.Sprintf(shuffledRows, "t"))
+	const id = `'"x', LOWER(HEX(id)), '"'`
+	for _, c := range []struct {
+		key           []string
+		order, stored string
+	}{
+		{[]string{"id"}, "id", id}, // the default order of earlier releases
+		{[]string{"created_at", "id"}, "created_at, id", `'"', created_at, '",', ` + id},
+	} {
+		keys := b.column("SELECT CONCAT('[', " + c.stored + ", ']') FROM t ORDER BY " + c.order)
+		progress := b.begin("t").Set(0, checkpoint.SnapshotTable{
+			Table: b.name("t").String(), Key: c.key, Rows: 10,
+			After: json.RawMessage(keys[9]), Until: json.RawMessage(keys[39]),
+		})
+
+		rows, _ := b.step(b.open(progress, snapshot.Table{Name: b.name("t")}), "v")
+		if got, want := texts(rows), b.column("SELECT v FROM t ORDER BY " + c.order)[10:]; !slices.Equal(got, want) {
+			t.Errorf("by %s: got %v, want %v", c.order, got, want)
+		}
+	}
+}
+
+func TestCheckDoubtsOnlyAnOrderThatMayNotFollowTheInserts(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	password := func(context.Context) (string, error) { return "relay", nil }
+	for table, c := range map[string]struct {
+		column  string
+		ordered bool
+	}{
+		"sequence": {"seq INT AUTO_INCREMENT UNIQUE", true},
+		"fine":     {"created_at DATETIME(6)", true},
+		"coarse":   {"created_at DATETIME", false},
+		"undated":  {"v INT", false},
+	} {
+		b.exec("CREATE TABLE " + table + " (id CHAR(36) PRIMARY KEY, " + c.column + ")")
+		found, err := snapshot.Check(b.ctx, binlog.Login{Address: b.m.Addr(), User: "relay", Password: password},
+			[]snapshot.Table{{Name: b.name(table)}})
+		if err != nil || found[0].Ordered != c.ordered {
+			t.Errorf("%s: got %+v, %v", table, found, err)
+		}
+	}
+}
