@@ -12,7 +12,8 @@ import (
 type HTTP struct {
 	// Address is host:port; an empty host listens on all addresses.
 	Address string `yaml:"address"`
-	// TokenFile holds the token that the status, the page and the commands need. Empty means that they need none.
+	// TokenFile holds the token that the status, the page and the commands need. If it is empty, only this machine
+	// can read the status, and the relay makes a token of its own for the commands that change something.
 	TokenFile string  `yaml:"token_file,omitempty"`
 	TLS       HTTPTLS `yaml:"tls,omitempty"`
 }

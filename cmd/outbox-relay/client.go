@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"outbox-relay/config"
+	"outbox-relay/internal/support/controltoken"
 	"outbox-relay/relay"
 	"outbox-relay/relay/httpd"
 )
@@ -92,6 +93,10 @@ func fetchStatus(cfg *config.Config) (*relay.Overview, []byte, error) {
 		return nil, nil, fmt.Errorf("the relay at http.address %s refuses the request: %.300s; "+
 			"give this command the relay's http.token_file", address, bytes.TrimSpace(r.body))
 	}
+	if r.code == http.StatusForbidden {
+		return nil, nil, fmt.Errorf("the program at http.address %s refuses the request: %.400s",
+			address, bytes.TrimSpace(r.body))
+	}
 	var v relay.Overview
 	err = json.Unmarshal(r.body, &v)
 	if err == nil && v.Sources == nil { // a process with one source returns just its status
@@ -166,15 +171,25 @@ func callRelay(h config.HTTP, method, path string, content io.Reader, timeout ti
 		transport.ExpectContinueTimeout = statusTimeout
 	}
 	request.Header.Set("User-Agent", fmt.Sprintf("outbox-relay (uid %d, pid %d)", os.Getuid(), os.Getpid()))
-	if h.TokenFile != "" {
-		token, err := h.Token()
-		if err != nil {
+
+	needsToken := method == http.MethodPost || h.TokenFile != "" && path == "/status"
+	var configured string
+	if needsToken && h.TokenFile != "" {
+		if configured, err = h.Token(); err != nil {
 			return nil, fmt.Errorf("http.token_file: %w", err)
 		}
-		request.Header.Set("Authorization", "Bearer "+token)
 	}
-	response, err := transport.RoundTrip(request) // follows no redirect
+	if needsToken {
+		err = controltoken.Authorize(transport, request, configured)
+	}
+
+	var response *http.Response
+	if err == nil {
+		response, err = transport.RoundTrip(request) // follows no redirect
+	}
 	switch {
+	case errors.Is(err, controltoken.ErrNoAccess):
+		return nil, fmt.Errorf("cannot control the relay at http.address %s: %w", address, err)
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return nil, fmt.Errorf("%w at http.address %s: nothing listens there; start it with outbox-relay run",
 			errNoRelay, address)

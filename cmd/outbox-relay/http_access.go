@@ -7,16 +7,21 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
 	"sync"
 
 	"outbox-relay/config"
+	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/support/textfile"
 	"outbox-relay/relay/httpd"
 )
 
-// httpOptions returns the server's options for an http section. The files are read at each use, so they can be renewed.
-func httpOptions(h config.HTTP, log *slog.Logger) httpd.Options {
-	o := httpd.Options{Address: h.Address, Logger: log}
+// httpOptions returns the server's options for the http section. Its files are read at each use, to allow renewal.
+func httpOptions(cfg *config.Config, log *slog.Logger) httpd.Options {
+	h := cfg.HTTP
+	o := httpd.Options{Address: h.Address, TokenDirs: tokenDirs(cfg), Logger: log}
 	if h.TokenFile != "" {
 		o.Token = h.Token
 	}
@@ -26,6 +31,14 @@ func httpOptions(h config.HTTP, log *slog.Logger) httpd.Options {
 		o.TLS = &tls.Config{MinVersion: tls.VersionTLS12, GetCertificate: c.get}
 	}
 	return o
+}
+
+// tokenDirs returns where the relay tries to write its own token. The checkpoint's directory comes first, because a
+// service may have a private /tmp and /var/tmp, in which root's commands would not find the file.
+func tokenDirs(cfg *config.Config) []string {
+	first := cfg.Each()[0]
+	beside := setup.Absolute(filepath.Dir(first.Checkpoint.Path))
+	return slices.Compact([]string{beside, setup.SpoolDir(first), setup.Absolute(os.TempDir())})
 }
 
 // serverCertificate keeps the last usable certificate, so that probes pass while a renewal has replaced only one file.

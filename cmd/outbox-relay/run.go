@@ -135,7 +135,7 @@ func (a *cli) run(opts setup.RunOptions, timeout timeLimit, load func() (*config
 	defer cancel()
 
 	release, revision := buildVersion()
-	httpOpts := httpOptions(cfg.HTTP, log)
+	httpOpts := httpOptions(cfg, log)
 	httpOpts.Gatherer, httpOpts.Version = reg, release
 	if len(cfg.Sources) > 0 {
 		httpOpts.Name = cfg.Name

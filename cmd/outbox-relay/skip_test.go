@@ -32,7 +32,7 @@ func TestSkipReachesExactlyOneOfSeveralSources(t *testing.T) {
 	t.Parallel()
 	const shared = "snapshot:app.o:a&b%20#0" // shards have the same tables and keys
 	server, err := httpd.Listen(httpd.Options{
-		Address: "127.0.0.1:0", Name: "shop", Gatherer: prometheus.NewRegistry(),
+		Address: "127.0.0.1:0", Name: "shop", Gatherer: prometheus.NewRegistry(), TokenDirs: []string{t.TempDir()},
 		Relays: []httpd.Relay{
 			haltedRelay{name: "shop-a", position: shared}, haltedRelay{name: "shop-b", position: shared},
 			haltedRelay{name: "shop-c", position: "x:7#1"},

@@ -66,7 +66,6 @@ func (a *cli) liveness(cfg *config.Config) error {
 }
 
 func checkAlive(h config.HTTP) error {
-	h.TokenFile = "" // /healthz needs none
 	r, err := callRelay(h, http.MethodGet, "/healthz", nil, statusTimeout)
 	if err != nil {
 		return err

@@ -43,10 +43,18 @@ services:
     depends_on:
       mysql: {condition: service_healthy}
       kafka: {condition: service_started}
-    ports: ["127.0.0.1:${DEV_HTTP_PORT:-9733}:9733"]
+    network_mode: service:page
     volumes:
       - ./outbox-relay.yaml:/etc/outbox-relay/outbox-relay.yaml:ro,z
       - relay:/var/lib/outbox-relay
+
+  # The relay shows its status page only to its own machine, and a published port looks like another machine. This
+  # container shares its network with the relay, and forwards the port to the relay's loopback address.
+  page:
+    image: alpine/socat:1.8.0.3
+    command: ["TCP-LISTEN:9734,fork,reuseaddr", "TCP:127.0.0.1:9733"]
+    ports: ["127.0.0.1:${DEV_HTTP_PORT:-9733}:9734"]
+    networks: {default: {aliases: [relay]}}
 
   prometheus:
     image: prom/prometheus:v3.5.0

@@ -24,18 +24,13 @@ const (
 
 // guarded passes authenticated requests from local programs to serve, with the relays that ?source= selects. It logs
 // every caller.
-func guarded(o Options, serve func(http.ResponseWriter, *http.Request, []Relay)) http.Handler {
+func guarded(o Options, a access, serve func(http.ResponseWriter, *http.Request, []Relay)) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		log := o.Logger.With("request", fmt.Sprintf("%.500s", r.URL.RequestURI()), "caller", r.RemoteAddr,
 			"user_agent", fmt.Sprintf("%.200s", r.UserAgent()))
-		if err := local(r, o.Address); err != nil {
-			log.Warn("control request refused", "err", err)
-			plain(w, http.StatusForbidden, err.Error())
-			return
-		}
-		if err := authenticate(o, r); err != nil {
-			log.Warn("control request refused", "err", err)
-			unauthorized(w, err)
+		if no := a.toControl(r); no != nil {
+			log.Warn("control request refused", "err", no.text)
+			no.send(w)
 			return
 		}
 		log.Info("control request")
@@ -128,8 +123,8 @@ func serveStored(w http.ResponseWriter, r *http.Request, change func(context.Con
 }
 
 // control calls do for the selected relays concurrently, and responds with one line for each.
-func control(o Options, do func(Relay, context.Context) (string, error)) http.Handler {
-	return guarded(o, func(w http.ResponseWriter, r *http.Request, chosen []Relay) {
+func control(o Options, a access, do func(Relay, context.Context) (string, error)) http.Handler {
+	return guarded(o, a, func(w http.ResponseWriter, r *http.Request, chosen []Relay) {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), controlTimeout)
 		defer cancel()
 		lines, faults := make([]string, len(chosen)), make([]error, len(chosen))

@@ -2,5 +2,5 @@ package httpd
 
 import "net/http"
 
-// Local is local for a server at the default address.
-func Local(r *http.Request) error { return local(r, ":9733") }
+// Handler returns the server's routes, so that a test can choose where a request comes from.
+func (s *Server) Handler() http.Handler { return s.http.Handler }

@@ -1,5 +1,5 @@
 // Package httpd serves /metrics, /healthz, /readyz, /status and a status page for one relay or several. Programs on the
-// same machine may also POST to /pause, /resume, /skip and /dismiss.
+// same machine that have a token may also POST to /pause, /resume, /skip and /dismiss.
 package httpd
 
 import (
@@ -19,6 +19,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
+	"outbox-relay/internal/support/controltoken"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay"
 )
@@ -33,9 +34,12 @@ type Options struct {
 	Version  string
 	// Token, if set, returns the token that /status, the page and the POST routes need. It is called for each request.
 	Token func() (string, error)
+	// TokenDirs is used without Token. The server then makes a token of its own for the POST routes, and keeps it in the
+	// first of these absolute directories that can hold it. Only this machine gets /status and the page.
+	TokenDirs []string
 	// TLS, if set, makes the server speak HTTPS.
 	TLS *tls.Config
-	// PodReady, if set, decides /readyz?for=pod from the statuses of Relays. Its error is shown without the token.
+	// PodReady, if set, decides /readyz?for=pod from the statuses of Relays. Its error is shown to every caller.
 	PodReady func([]relay.Status) error
 	// Logger receives the callers of the POST routes; may be nil.
 	Logger *slog.Logger
@@ -53,9 +57,11 @@ type Server struct {
 	http     http.Server
 	listener net.Listener
 	history  *history
+	access   access
 }
 
-// Listen takes the address. The error is a sentence for people.
+// Listen takes the address, and writes the server's own token if it needs one. If the token cannot be written, the
+// server runs anyway and tries again at each control request. The error is a sentence for people.
 func Listen(o Options) (*Server, error) {
 	l, err := net.Listen("tcp", o.Address)
 	if errors.Is(err, syscall.EADDRINUSE) {
@@ -69,7 +75,15 @@ func Listen(o Options) (*Server, error) {
 	}
 	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
 	s := &Server{listener: l, history: newHistory(o)}
-	s.http.Handler = handler(o, s.history)
+	s.access = access{address: o.Address, configured: o.Token}
+	if o.Token == nil {
+		s.access.own = controltoken.NewFile(l.Addr().(*net.TCPAddr), o.TokenDirs)
+		if _, _, err := s.access.own.Ensure(); err != nil {
+			o.Logger.Warn("commands such as pause and fix cannot control this relay", "err", err)
+		}
+	}
+
+	s.http.Handler = handler(o, s.access, s.history)
 	s.http.ErrorLog = slog.NewLogLogger(o.Logger.Handler(), slog.LevelWarn)
 	s.http.ReadHeaderTimeout = 10 * time.Second
 	return s, nil
@@ -86,16 +100,21 @@ func (s *Server) Serve() error {
 	return s.http.Serve(s.listener)
 }
 
-// Close ends the server at once.
-func (s *Server) Close() error { return s.http.Close() }
+// Close ends the server at once, and deletes its own token.
+func (s *Server) Close() error {
+	if s.access.own != nil {
+		defer s.access.own.Remove()
+	}
+	return s.http.Close()
+}
 
 // handler answers GET and HEAD; a HEAD gets the headers and status of its GET.
-func handler(o Options, h *history) http.Handler {
+func handler(o Options, a access, h *history) http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("GET /metrics", promhttp.HandlerFor(o.Gatherer, promhttp.HandlerOpts{}))
 	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { plain(w, http.StatusOK, "ok") })
-	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, r *http.Request) { serveReady(w, r, o) })
-	mux.HandleFunc("GET /status", private(o, func(w http.ResponseWriter, _ *http.Request) {
+	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, r *http.Request) { serveReady(w, r, o, a) })
+	mux.HandleFunc("GET /status", a.private(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
 		w.Header().Set("Cache-Control", "no-store")
 		e := json.NewEncoder(w)
@@ -107,14 +126,14 @@ func handler(o Options, h *history) http.Handler {
 			_ = e.Encode(overview(o))
 		}
 	}))
-	mux.HandleFunc("GET /{$}", private(o, h.servePage))
-	mux.Handle("GET /assets/{file}", http.FileServerFS(files))
-	mux.Handle("POST /pause", control(o, Relay.Pause))
-	mux.Handle("POST /resume", control(o, Relay.Resume))
-	mux.Handle("POST /skip", guarded(o, serveSkip))
-	mux.Handle("POST /retry", guarded(o, serveRetry))
-	mux.Handle("POST /dismiss", guarded(o, serveDismiss))
-	mux.Handle("POST /repair", guarded(o, serveRepair))
+	mux.HandleFunc("GET /{$}", a.private(h.servePage))
+	mux.Handle("GET /assets/{file}", a.private(http.FileServerFS(files).ServeHTTP))
+	mux.Handle("POST /pause", control(o, a, Relay.Pause))
+	mux.Handle("POST /resume", control(o, a, Relay.Resume))
+	mux.Handle("POST /skip", guarded(o, a, serveSkip))
+	mux.Handle("POST /retry", guarded(o, a, serveRetry))
+	mux.Handle("POST /dismiss", guarded(o, a, serveDismiss))
+	mux.Handle("POST /repair", guarded(o, a, serveRepair))
 	return mux
 }
 
@@ -130,9 +149,9 @@ func overview(o Options) relay.Overview {
 }
 
 // serveReady writes each relay's role or reason. The status is 200 if all are ready, or if the pod's probe passes.
-// A reason can name a row, so a caller without the token gets only the cause.
-func serveReady(w http.ResponseWriter, r *http.Request, o Options) {
-	v, trusted := overview(o), authenticate(o, r) == nil
+// A reason can name a row, so a caller who may not read the status gets only the cause.
+func serveReady(w http.ResponseWriter, r *http.Request, o Options, a access) {
+	v, trusted := overview(o), a.toRead(r) == nil
 	var lines []string
 	for _, s := range v.Sources {
 		line := quote.Terminal(s.Reason)

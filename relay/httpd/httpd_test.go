@@ -32,6 +32,7 @@ func start(t *testing.T, s relay.Status, metrics ...prometheus.Collector) string
 	reg.MustRegister(metrics...)
 	server, err := httpd.Listen(httpd.Options{
 		Address: "127.0.0.1:0", Relays: []httpd.Relay{fixed(s)}, Gatherer: reg, Version: "v1.2.3",
+		TokenDirs: []string{t.TempDir()},
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -302,6 +303,7 @@ func TestOnlyProgramsOnThisMachineMayPause(t *testing.T) {
 		for i := 0; i < len(headers); i += 2 {
 			request.Header.Set(headers[i], headers[i+1])
 		}
+		authorize(t, request)
 		response, err := http.DefaultClient.Do(request)
 		if err != nil {
 			t.Fatal(err)
@@ -342,27 +344,14 @@ func TestOnlyProgramsOnThisMachineMayPause(t *testing.T) {
 	}
 }
 
-// A connection from elsewhere needs an address of this machine that is not its own; without one the judgement itself is asked.
-func TestAConnectionFromElsewhereMayNotPause(t *testing.T) {
-	t.Parallel()
-	for from, ok := range map[string]bool{"127.0.0.1:5": true, "[::1]:5": true, "10.0.0.1:5": false, "[fe80::1%eth0]:5": false, "": false} {
-		request, err := http.NewRequest(http.MethodPost, "http://localhost/pause", nil)
-		if err != nil {
-			t.Fatal(err)
-		}
-		request.RemoteAddr = from
-		request.Header.Set(httpd.ControlHeader, "1")
-		if err := httpd.Local(request); (err == nil) != ok {
-			t.Errorf("from %q: %v", from, err)
-		}
-	}
-}
-
 func TestSeveralRelaysAreAList(t *testing.T) {
 	t.Parallel()
 	one, two := active, notReady()
 	one.Name, two.Name = "orders-a", "orders-b"
-	server, err := httpd.Listen(httpd.Options{Address: "127.0.0.1:0", Name: "orders", Relays: []httpd.Relay{fixed(one), fixed(two)}, Gatherer: prometheus.NewRegistry()})
+	server, err := httpd.Listen(httpd.Options{
+		Address: "127.0.0.1:0", Name: "orders", Relays: []httpd.Relay{fixed(one), fixed(two)},
+		Gatherer: prometheus.NewRegistry(), TokenDirs: []string{t.TempDir()},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -395,6 +384,7 @@ func TestSeveralRelaysAreAList(t *testing.T) {
 			t.Fatal(err)
 		}
 		request.Header.Set(httpd.ControlHeader, "1")
+		authorize(t, request)
 		response, err := http.DefaultClient.Do(request)
 		if err != nil {
 			t.Fatal(err)

@@ -7,6 +7,7 @@ import (
 	"net/url"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"testing"
 
@@ -24,21 +25,34 @@ func TestTheComposeFileIsValidAndStaysOnLoopback(t *testing.T) {
 			Ports []struct {
 				HostIP    string `json:"host_ip"`
 				Published string
+				Target    int
 			}
+			Command     []string
+			NetworkMode string `json:"network_mode"`
+			Networks    map[string]struct{ Aliases []string }
 		}
 	}
 	text := output(t, exec.Command(sandbox.Program(t, "docker-compose"),
 		"--file", deploy+"compose/compose.yaml", "config", "--format=json"))
 	must(t, json.Unmarshal([]byte(text), &project))
-	if len(project.Services) != 5 {
+	if len(project.Services) != 6 {
 		t.Fatalf("got %s", text)
 	}
-	for name, want := range map[string]string{"mysql": "13306", "kafka": "13092", "relay": "9733"} {
+	for name, want := range map[string]string{"mysql": "13306", "kafka": "13092", "page": "9733"} {
 		ports := project.Services[name].Ports
 		if len(ports) != 1 || ports[0].Published != want {
 			t.Errorf("%s is published on %v, but make dev uses port %s", name, ports, want)
 		}
 	}
+
+	// The browser's requests reach the relay from its own loopback address, and Prometheus finds the relay by its name.
+	page := project.Services["page"]
+	forward := []string{fmt.Sprintf("TCP-LISTEN:%d,fork,reuseaddr", page.Ports[0].Target), "TCP:127.0.0.1:9733"}
+	if project.Services["relay"].NetworkMode != "service:page" || !slices.Equal(page.Command, forward) ||
+		!slices.Contains(page.Networks["default"].Aliases, "relay") {
+		t.Errorf("the page is not forwarded to the relay: %s", text)
+	}
+
 	for name, service := range project.Services {
 		for _, v := range service.Volumes {
 			if _, err := os.Stat(v.Source); v.Type == "bind" && err != nil {

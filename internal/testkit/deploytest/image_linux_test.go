@@ -169,6 +169,7 @@ func (i *image) expectRelaysOverTLS(t *testing.T) {
 	})
 	o.expectRelayed(t)
 	output(t, inImage(i.Config.Healthcheck.Test[1:]))
+	output(t, inImage(slices.Concat(i.Config.Entrypoint, []string{"pause"})))
 	must(t, relay.Process.Signal(syscall.SIGTERM))
 	must(t, relay.Wait())
 	contains(t, output(t, exec.Command("stat", "-c", "%u:%g", i.root+i.Config.WorkingDir+"/outbox-relay.checkpoint")),

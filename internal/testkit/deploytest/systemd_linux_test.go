@@ -103,6 +103,11 @@ func TestTheDebUnderSystemd(t *testing.T) {
 	o.expectRelayed(t)
 	contains(t, run("systemctl show -p NRestarts outbox-relay"), "NRestarts=1")
 
+	// Root finds the token that the restarted service has made, and another user cannot read it.
+	run("outbox-relay pause; outbox-relay resume; install -m 644 " + serviceConfig + " /run/readable.yaml")
+	contains(t, run("cd /; ! setpriv --reuid=65534 --regid=65534 --clear-groups "+
+		"outbox-relay pause --config /run/readable.yaml 2>&1"), "only the relay's own user and root")
+
 	// The shell edits the stopped service's checkpoint, and the service can still read it.
 	contains(t, run("systemctl stop outbox-relay; outbox-relay checkpoint set ''"), "/var/lib/outbox-relay/")
 	// init refers to a password that it was not given as a file, and the unit provides it.

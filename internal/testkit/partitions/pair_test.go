@@ -20,6 +20,8 @@ const (
 	patience = 150 * time.Second
 	// rate is the number of transactions in a second. The load has so few keys that each gets new rows during a fault.
 	rate, keys = 20, 12
+	// httpToken is the contents of each relay's http.token_file.
+	httpToken = "partitions"
 )
 
 // instance is a relay on a host of its own.
@@ -31,9 +33,10 @@ type instance struct {
 	unplugged bool // the host will never send anything again
 }
 
-// status asks on the host's address. Relay.Status would use the address in the log, which has no host.
+// status asks on the host's address. Relay.Status would use the address in the log, which has no host. The
+// request comes from another host, so it needs the token.
 func (i *instance) status(ctx context.Context) (s relay.Status, err error) {
-	err = sandbox.Endpoint(i.IP+":9733").Status(ctx, &s)
+	err = sandbox.Endpoint("test:"+httpToken+"@"+i.IP+":9733").Status(ctx, &s)
 	return s, err
 }
 

@@ -20,11 +20,14 @@ func (p *pair) configure() string {
 	database := p.site.Database()
 	password := filepath.Join(p.site.Dir, "mysql.secret")
 	must(p.t, os.WriteFile(password, []byte("relay"), 0o600))
+	token := filepath.Join(p.site.Dir, "http.secret")
+	must(p.t, os.WriteFile(token, []byte(httpToken), 0o600))
 
 	args := []string{
 		"init", database + ".orders_outbox", database + ".shipments_outbox", "--production",
 		"--mysql", "mysql://" + database + "@" + p.mysql.Addr(), "--brokers", strings.Join(p.kafka.Addrs(), ","),
 		"--set", "name=" + p.site.Name, "--set", "source.start=snapshot", "--set", "source.password_file=" + password,
+		"--set", "http.token_file=" + token,
 	}
 	if p.delivery == exactlyOnce {
 		args = append(args, "--set", "kafka.delivery=exactly-once", "--set", "checkpoint.store=kafka")

@@ -8,6 +8,8 @@ import (
 	"net/http"
 	"regexp"
 	"time"
+
+	"outbox-relay/internal/support/controltoken"
 )
 
 // Endpoint is the host:port of a relay's HTTP server. Requests time out after 5 s.
@@ -44,7 +46,8 @@ func (e Endpoint) Get(ctx context.Context, path string) (code int, body []byte, 
 	return e.Do(ctx, http.MethodGet, path, http.Header{})
 }
 
-// Do sends a request without a body. No status code counts as an error.
+// Do sends a request without a body. A POST gets the relay's own token, as it does from a command. No status code
+// counts as an error.
 func (e Endpoint) Do(ctx context.Context, method, path string, header http.Header) (code int, body []byte, err error) {
 	if e == "" {
 		return 0, nil, ErrNoEndpoint
@@ -56,6 +59,11 @@ func (e Endpoint) Do(ctx context.Context, method, path string, header http.Heade
 		return 0, nil, err
 	}
 	request.Header = header
+	if method == http.MethodPost {
+		if err := controltoken.Authorize(http.DefaultTransport, request, ""); err != nil {
+			return 0, nil, err
+		}
+	}
 	response, err := http.DefaultClient.Do(request)
 	if err != nil {
 		return 0, nil, err

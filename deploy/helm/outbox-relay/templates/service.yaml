@@ -6,7 +6,7 @@ apiVersion: v1
 kind: Service
 metadata: {{- include "outbox-relay.metadata" (list . dict) | nindent 2 }}
 spec:
-  # The status page matters most while the relay is not ready.
+  # The status page matters most while the relay is not ready. Through the Service, the page needs http.token_file.
   publishNotReadyAddresses: true
   sessionAffinity: ClientIP
   selector: {{- include "outbox-relay.selector" . | nindent 4 }}
