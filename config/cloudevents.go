@@ -11,7 +11,8 @@ type CloudEvents struct {
 	// Mode is binary, with attributes in headers, or structured, with all of
 	// the event in the value.
 	Mode string `json:"Mode" yaml:"mode" oneof:"binary structured"`
-	ID   string `json:"ID" yaml:"id"`
+	// ID is empty unless it is given. The table's columns then decide, as router.CloudEvents describes.
+	ID string `json:"ID" yaml:"id,omitempty"`
 	// Source is the relay's name and the table where it is not given; empty then
 	// for a pattern, with the relay's name in SourcePrefix.
 	Source string `json:"Source" yaml:"source"`
@@ -26,7 +27,7 @@ type CloudEvents struct {
 
 // defaultCloudEvents is the section before its keys are read.
 func defaultCloudEvents() CloudEvents {
-	return CloudEvents{Mode: "binary", ID: "{id}", Type: "{event_type}", Subject: "{aggregate_id}", DataContentType: "application/json"}
+	return CloudEvents{Mode: "binary", Type: "{event_type}", Subject: "{aggregate_id}", DataContentType: "application/json"}
 }
 
 // eventSource is a URI reference that no other table and no other relay has.
@@ -43,7 +44,10 @@ func (c *collector) cloudEvents(t *Table, path string) {
 		return
 	}
 	for _, one := range []struct{ key, value string }{{"id", t.CloudEvents.ID}, {"type", t.CloudEvents.Type}} {
-		c.check(one.value != "", path+".cloudevents."+one.key, "name a column, or drop it to use the preset's", "is empty, and every event needs one")
+		key := path + ".cloudevents." + one.key
+		_, given := c.origins[key]
+		c.check(!given || one.value != "", key, "name a column, or drop it to use the preset's",
+			"is empty, and every event needs one")
 	}
 	for i, e := range t.CloudEvents.Extensions {
 		c.require(e.Name != "", fmt.Sprintf("%s.cloudevents.extensions[%d].name", path, i), "the attribute's name")

@@ -37,7 +37,7 @@ func TestRouteDoesNotAllocate(t *testing.T) {
 		"everything": {other, everything},
 		"paths and filters": {{
 			Table: "app.outbox_events", Key: "{payload->>$.nothing|or:payload->$.*|upper|json}", Subject: "{@topic}-value",
-			PartitionKey: "{payload->>$.item|topic}", WhenNot: map[string][]string{"payload->$.total": {router.Null}},
+			PartitionKey: "{payload->$.total|topic}", WhenNot: map[string][]string{"payload->$.total": {router.Null}},
 		}},
 		"binary event":      {{Table: "app.outbox_events", Preset: "cloudevents"}},
 		"structured event":  {{Table: "app.outbox_events", Preset: "cloudevents", CloudEvents: &router.CloudEvents{Mode: "structured", ID: "{id}", Source: "/s/{aggregate_type}", Type: "{event_type}", DataContentType: "application/json"}}},

@@ -139,7 +139,7 @@ func (x *binder) bind(in *rule) boundRule {
 	x.rule = in.index
 	out := boundRule{rule: in, timestamp: -1, partition: -1}
 
-	errs, doubts := x.errs, x.doubts
+	errs, doubts, readBefore := x.errs, x.doubts, len(x.read)
 	for _, c := range in.when {
 		bound := x.condition(c)
 		if bound.excludesTable() {
@@ -164,9 +164,12 @@ func (x *binder) bind(in *rule) boundRule {
 	out.value = x.template("value", in.value)
 	out.partitionKey = x.template("partition_key", in.partitionKey)
 	out.subject = x.template(subjectField, in.subject)
+	if in.cloudEvents != nil {
+		out.cloudEvents = x.cloudEvents(in, out.value)
+	}
 
 	for _, h := range in.headers {
-		if h.optional && findColumn(x.table, h.value.parts[0].column) < 0 {
+		if !x.publishes(in, &h, x.read[readBefore:]) {
 			continue
 		}
 		bound := boundHeader{name: h.name, value: x.template(h.field, h.value), spread: h.spread, field: h.field}
@@ -183,9 +186,6 @@ func (x *binder) bind(in *rule) boundRule {
 
 	if in.debezium != nil {
 		out.debezium = in.debezium.Bind(x.table, x, x.printer)
-	}
-	if in.cloudEvents != nil {
-		out.cloudEvents = x.cloudEvents(in.cloudEvents, out.value)
 	}
 	if in.timestamp != "" {
 		out.timestamp = x.column("timestamp", in.timestamp)

@@ -1,6 +1,7 @@
 package router
 
 import (
+	"cmp"
 	"encoding/base64"
 	"encoding/json"
 	"errors"
@@ -18,7 +19,8 @@ type CloudEvents struct {
 	// Mode is binary (the default) or structured. In binary mode the attributes are headers and the data is the value. In
 	// structured mode the value is a JSON object that holds both.
 	Mode string `json:"Mode"`
-	// ID, Source and Type are required by the specification. A NULL or empty one is poison.
+	// ID, Source and Type are required by the specification. A NULL or empty one is poison. Without ID, the id is the
+	// table's idempotency key if every row has one, and otherwise the row's id.
 	ID     string `json:"ID"`
 	Source string `json:"Source"`
 	Type   string `json:"Type"`
@@ -36,7 +38,7 @@ type CloudEvents struct {
 
 // defaultCloudEvents returns the options of a rule that sets none.
 func defaultCloudEvents(table TableName) *CloudEvents {
-	return &CloudEvents{ID: "{id}", Source: "/" + escaped(table.String()), Type: "{event_type}",
+	return &CloudEvents{Source: "/" + escaped(table.String()), Type: "{event_type}",
 		Subject: "{aggregate_id}", DataContentType: "application/json"}
 }
 
@@ -66,6 +68,7 @@ const (
 // cloudEvents are validated CloudEvents options.
 type cloudEvents struct {
 	structured  bool
+	choosesID   bool // the rule names neither the id nor the id's column, so the table's columns decide
 	contentType string
 	member      string      // the content type as a member of a structured event
 	json        bool        // the content type is a JSON type
@@ -98,6 +101,8 @@ func (c *compiler) cloudEvents(in Rule, table TableName) *cloudEvents {
 	}
 	structured := c.choice("cloudevents.mode", o.Mode, "binary", "structured") == "structured"
 	out := &cloudEvents{structured: structured, contentType: o.DataContentType, json: isJSONMedia(o.DataContentType)}
+	_, renamesID := c.renamed["id"]
+	out.choosesID = o.ID == "" && !renamesID
 	if err := checkAttribute([]byte(o.DataContentType)); err != nil && o.DataContentType != "" {
 		c.fault("cloudevents.data_content_type", "%v", err)
 	}
@@ -108,7 +113,8 @@ func (c *compiler) cloudEvents(in Rule, table TableName) *cloudEvents {
 		name, field, text string
 		required, uri     bool
 	}{
-		{"id", "id", o.ID, true, false}, {"source", "source", o.Source, true, true}, {"type", "type", o.Type, true, false},
+		{"id", "id", cmp.Or(o.ID, "{id}"), true, false},
+		{"source", "source", o.Source, true, true}, {"type", "type", o.Type, true, false},
 		{"subject", "subject", o.Subject, false, false}, {"dataschema", "data_schema", o.DataSchema, false, true},
 	} {
 		field := "cloudevents." + a.field
@@ -232,11 +238,16 @@ const (
 	dataBase64                  // bytes
 )
 
-func (x *binder) cloudEvents(in *cloudEvents, value boundTemplate) *boundCloudEvents {
+func (x *binder) cloudEvents(r *rule, value boundTemplate) *boundCloudEvents {
+	in := r.cloudEvents
 	out := &boundCloudEvents{cloudEvents: in}
 	bind := func(list []attribute) (bound []boundAttribute) {
 		for i := range list {
-			bound = append(bound, boundAttribute{&list[i], x.template(list[i].field, list[i].value)})
+			t := list[i].value
+			if list[i].name == "id" && x.keyIsEventID(r) {
+				t = template{parts: []part{r.idempotencyKey}}
+			}
+			bound = append(bound, boundAttribute{&list[i], x.template(list[i].field, t)})
 		}
 		return bound
 	}

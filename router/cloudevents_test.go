@@ -212,7 +212,7 @@ func TestFaultsOfEvents(t *testing.T) {
 		{Table: "app.b", CloudEvents: &router.CloudEvents{}},
 	}})
 	for _, want := range []string{
-		`tables[0].cloudevents.mode: "batched" is not one of binary, structured`, "tables[0].cloudevents.id: missing",
+		`tables[0].cloudevents.mode: "batched" is not one of binary, structured`,
 		"tables[0].cloudevents.source: it contains a character that a URI must",
 		"tables[0].cloudevents.type: ", "tables[0].cloudevents.subject: it contains a control character",
 		"tables[0].cloudevents.data_content_type: it contains a control character",

@@ -31,14 +31,18 @@ type rule struct {
 	cloudEvents *cloudEvents     // nil for the other presets
 
 	partitionKey, subject template
+	idempotencyKey        part // the preset's column of that name, after Rule.Columns
 }
 
+// spreadName is the name of a header that stands for one header per member of a JSON object.
+const spreadName = "*"
+
 type header struct {
-	name     string
-	value    template
-	spread   bool
-	optional bool
-	field    string
+	name   string
+	value  template
+	spread bool
+	when   presence
+	field  string
 }
 
 // compiler collects the errors of one rule.
@@ -46,6 +50,7 @@ type compiler struct {
 	index   int
 	faults  Faults
 	renamed map[string]part // Rule.Columns, by the preset's name for the column
+	omitted []string        // the names that Rule.Columns turns off
 }
 
 func (c *compiler) fault(field, format string, args ...any) {
@@ -61,7 +66,8 @@ func compileRule(index int, in Rule) (rule, Faults) {
 		c.fault("table", "%v", err)
 	}
 	p := c.preset(in.Preset)
-	c.renamed = c.renames(in.Columns, p.name)
+	c.renames(in.Columns, p.name)
+	out.idempotencyKey = c.rename(template{parts: []part{{column: idempotencyKey}}}).parts[0]
 	if p.name == "debezium" {
 		out.debezium = c.debezium(in)
 	} else if in.Debezium != nil {
@@ -171,6 +177,10 @@ func (c *compiler) template(field, text, fallback string) template {
 
 func (c *compiler) topic(text string, p namedPreset) (template, string) {
 	t := c.template("topic", text, p.topic)
+	if text == "" && p.topic != "" {
+		last := &t.parts[len(t.parts)-1]
+		last.filters = append(slices.Clip(last.filters), filter{kind: filterTopic, text: "topic"})
+	}
 	if fixed, ok := t.literalOnly(); ok {
 		if fixed != "" {
 			if err := CheckTopic([]byte(fixed)); err != nil {
@@ -196,11 +206,9 @@ func (c *compiler) topic(text string, p namedPreset) (template, string) {
 func (c *compiler) headers(in []HeaderRule, p namedPreset) []header {
 	var out []header
 	for _, h := range p.headers {
-		t := c.rename(template{parts: []part{{column: h.column}}})
-		if _, renamed := c.renamed[h.column]; renamed {
-			h.optional = false
+		if compiled, ok := c.presetHeader(h, p.name); ok {
+			out = append(out, compiled)
 		}
-		out = append(out, header{name: h.column, value: t, optional: h.optional, field: "headers of preset " + p.name})
 	}
 	for i, h := range in {
 		field := fmt.Sprintf("headers[%d]", i)
@@ -208,7 +216,7 @@ func (c *compiler) headers(in []HeaderRule, p namedPreset) []header {
 		if err != nil {
 			c.fault(field+".value", "%v", err)
 		}
-		spread := h.Name == "*"
+		spread := h.Name == spreadName
 		if spread && err == nil && (!t.single() || len(t.parts[0].filters) > 0) {
 			c.fault(field+".value", "a header named * takes one column without filter, such as {headers}")
 		}
@@ -216,6 +224,10 @@ func (c *compiler) headers(in []HeaderRule, p namedPreset) []header {
 			c.fault(field+".name", "%v", err)
 		}
 		out = append(out, header{name: h.Name, value: t, spread: spread, field: field})
+	}
+	members := presetHeader{spreadName, HeadersColumn, ifUnreadText}
+	if compiled, ok := c.presetHeader(members, p.name); ok && p.spreadsHeaders {
+		out = append(out, compiled)
 	}
 	return out
 }

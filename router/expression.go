@@ -1,6 +1,7 @@
 package router
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"unicode/utf8"
@@ -63,6 +64,12 @@ func (x *binder) part(field string, p part) boundPart {
 	}
 	if text, ok := p.constant(TableName{x.table.Schema, x.table.Name}); ok {
 		return boundPart{literal: text, column: -1}
+	}
+
+	if name, isVariable := p.variable(TableName{x.table.Schema, x.table.Name}); isVariable {
+		err := fmt.Errorf("the filters %s refuse the name %q", p.filterText(), name)
+		x.errs = append(x.errs, &KindError{Table: x.name, Rule: x.rule, Field: field, Column: p.written, Err: err})
+		return boundPart{column: -1}
 	}
 
 	e := &expression{fromTopic: p.written == topicVariable && field == subjectField, path: p.path, unquote: p.unquote}

@@ -40,7 +40,7 @@ func TestPathsAndFilters(t *testing.T) {
 		`{doc->$.s} {doc->>$.s} {txt->>$.n}`:                  `"x\"é" x"é null`,
 		"{ `doc` ->> '$.\"|}\"[last]' | json }":               `"2"`,
 		`{class|lower} {class|upper}`:                         `app\events\$größe APP\EVENTS\$GRÖßE`,
-		`{class|topic|lower}`:                                 `app.events.gr.e`,
+		`{class|replace:/öß/oess/|topic|lower}`:               `app.events.groesse`,
 		`{{"c":{class|json},"n":{nothing|json}}}`:             `{"c":"App\\Events\\$Größe","n":null}`,
 		`{nothing|upper|or:doc->>$.no|or:txt->>$.s}`:          `x"é`,
 		`{nothing|or:'a|b'|upper} {nothing|or:@table}`:        `A|B t`,
@@ -55,6 +55,7 @@ func TestPathsAndFilters(t *testing.T) {
 		}
 	}
 	for template, want := range map[string]router.Reason{
+		`{class|topic}`:       router.ReasonInvalidFilter,
 		`{class->$.a}`:        router.ReasonInvalidJSON,
 		`{class->$.a|or:txt}`: router.ReasonInvalidJSON,
 		`{bytes->$}`:          router.ReasonInvalidJSON,

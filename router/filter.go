@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 	"time"
+	"unicode"
 	"unicode/utf8"
 
 	"outbox-relay/internal/mysql/jsonpath"
@@ -27,7 +28,7 @@ const (
 	filterLower                         // Unicode's simple case mapping
 	filterUpper                         // likewise
 	filterJSON                          // a JSON string
-	filterTopic                         // a dot for each run of characters that a topic cannot have
+	filterTopic                         // a dot for each run of separators that a topic cannot have
 	filterOr                            // another value in place of NULL
 	filterReplace                       // every match of a regular expression
 	filterSwappedUUID                   // filterUUID for the byte order of UUID_TO_BIN(id, 1)
@@ -144,7 +145,7 @@ func (f *filter) append(dst, raw []byte) ([]byte, error) {
 	case filterFromBase64:
 		return appendFromBase64(dst, raw)
 	case filterTopic:
-		return appendTopicName(dst, raw), nil
+		return appendTopicName(dst, raw)
 	case filterReplace:
 		return append(dst, f.pattern.ReplaceAll(raw, f.replacement)...), nil // the only filter that allocates
 	case filterISO, filterFixedISO, filterEpochMillis, filterEpochMicros, filterFromZone:
@@ -227,7 +228,14 @@ func appendMapped(dst, text []byte, mapping func(rune) rune) []byte {
 	return dst
 }
 
-func appendTopicName(dst, text []byte) []byte {
+// appendTopicName replaces separators, such as those in a class name. It refuses text whose meaning it would drop,
+// because all words of another script would otherwise become the same dot, and share a topic.
+func appendTopicName(dst, text []byte) ([]byte, error) {
+	if at := bytes.IndexFunc(text, isForeignLetter); at >= 0 {
+		r, _ := utf8.DecodeRune(text[at:])
+		return dst, fmt.Errorf("filter topic would drop %q, because a topic's name has only ASCII letters and digits", r)
+	}
+
 	for i, c := range text {
 		if isTopicCharacter(c) {
 			dst = append(dst, c)
@@ -235,5 +243,11 @@ func appendTopicName(dst, text []byte) []byte {
 			dst = append(dst, '.')
 		}
 	}
-	return dst
+	return dst, nil
+}
+
+// isForeignLetter reports whether r is a letter, an accent or a digit outside ASCII. A byte that is not UTF-8 may be a
+// letter too.
+func isForeignLetter(r rune) bool {
+	return r >= utf8.RuneSelf && (r == utf8.RuneError || unicode.In(r, unicode.Letter, unicode.Mark, unicode.Number))
 }

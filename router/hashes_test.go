@@ -21,7 +21,7 @@ func TestHashedFormOfARuleIsPinned(t *testing.T) {
 		"Extensions":[{"Name":"s32", "Value":"s33"}]}, "Topic":"s34", "Key":"s35", "Value":"s36",
 		"Headers":[{"Name":"s37", "Value":"s38"}], "Timestamp":"s39", "TimeZone":"s40", "Partition":"s41",
 		"When":{"s42":["s43"]}, "Otherwise":"s44", "Tombstone":true, "NullKey":"s45", "Poison":"s46",
-		"WhenNot":{"s47":["s48"]}, "Columns":{"s49":"s50"}, "PartitionKey":"s51", "Subject":"s52"
+		"WhenNot":{"s47":["s48"]}, "Columns":{"s49":"s50"}, "PartitionKey":"s51", "Subject":"s52", "Revision":53
 	}`)
 }
 

@@ -82,6 +82,7 @@ func TestOutboxPreset(t *testing.T) {
 	want := []string{
 		"outbox.event.order", `"4711"`, fmt.Sprintf("%q", outboxPayload), "1700000000123", "-1", "app.outbox_events", `"18446744073709551615"`,
 		`id="18446744073709551615"`, `event_type="OrderPlaced"`, `aggregate_type="order"`, `idempotency_key="2f4e0c2a-0000-4000-8000-00000000002a"`,
+		`outbox_id="18446744073709551615"`,
 		`status="PENDING"`, `source="shop"`, `status="twice"`, `outbox-relay-position="` + gtidText + `#5"`,
 	}
 	got := append([]string{rec.Topic, show(rec.Key), show(rec.Value), fmt.Sprint(rec.TimestampMillis), fmt.Sprint(rec.Partition), rec.Table, show(rec.ID)},
@@ -96,7 +97,10 @@ func TestOutboxPresetWithoutIdempotencyKey(t *testing.T) {
 	tbl := outboxTable()
 	tbl.Columns = tbl.Columns[:colPayload+1]
 	rec := mustRoute(t, tbl, outboxRow()[:colPayload+1], router.Rule{Table: "app.outbox_events", Preset: "outbox"})
-	want := []string{`id="18446744073709551615"`, `event_type="OrderPlaced"`, `aggregate_type="order"`, `outbox-relay-position="` + gtidText + `#5"`}
+	want := []string{
+		`id="18446744073709551615"`, `event_type="OrderPlaced"`, `aggregate_type="order"`, `outbox_id="18446744073709551615"`,
+		`outbox-relay-position="` + gtidText + `#5"`,
+	}
 	if diff := cmp.Diff(want, showHeaders(t, rec.Headers)); diff != "" {
 		t.Errorf("headers (-want +got):\n%s", diff)
 	}

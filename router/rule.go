@@ -29,7 +29,7 @@ type Rule struct {
 	Topic string `json:"Topic"`
 	Key   string `json:"Key"`
 	Value string `json:"Value"`
-	// Headers come after the preset's, in this order.
+	// Headers come after the preset's named headers, in this order.
 	Headers []HeaderRule `json:"Headers"`
 	// Timestamp names the column that holds the record's time: a DATETIME, a TIMESTAMP or an integer of milliseconds.
 	// Empty means the commit time.
@@ -53,12 +53,15 @@ type Rule struct {
 	Poison string `json:"Poison"`
 	// WhenNot is like When, but each column must have none of the listed values.
 	WhenNot map[string][]string `json:"WhenNot"`
-	// Columns maps columns of the presets outbox and cloudevents to the table's, which may have a path and filters.
+	// Columns maps columns of the presets outbox and cloudevents to the table's, which may have a path and filters. The
+	// value [Omitted] turns off [HeadersColumn] or [RowIDHeader].
 	Columns map[string]string `json:"Columns"`
 	// PartitionKey is a template for [Record.PartitionKey]. If it is empty or NULL, the key chooses the partition.
 	PartitionKey string `json:"PartitionKey"`
 	// Subject is a template for [Record.Subject], in which `{@topic}` is the record's topic. A tombstone has none.
 	Subject string `json:"Subject"`
+	// Revision is not used for routing. It changes the hash of a rule that a release has given another meaning.
+	Revision int `json:"Revision,omitempty"`
 }
 
 // WithoutRunID returns the rule without the one option that differs in every process, so that its hash can be compared
@@ -106,39 +109,6 @@ func (f Faults) Error() string {
 		lines[i] = fault.String()
 	}
 	return strings.Join(lines, "\n")
-}
-
-// presets holds the defaults by preset name. An optional header is omitted if the table lacks its column.
-var presets = map[string]preset{
-	"outbox": {
-		topic: "outbox.event.{aggregate_type}",
-		key:   "{aggregate_id}",
-		value: "{payload}",
-		headers: []presetHeader{
-			{column: "id"},
-			{column: "event_type"},
-			{column: "aggregate_type"},
-			{column: "idempotency_key", optional: true},
-		},
-	},
-	"cloudevents": {
-		topic: "outbox.event.{aggregate_type}",
-		key:   "{aggregate_id}",
-		value: "{payload}",
-	},
-	"none":     {},
-	"debezium": {},
-}
-
-type preset struct {
-	topic, key, value string
-	headers           []presetHeader
-}
-
-// presetHeader is a header that has the name of its column.
-type presetHeader struct {
-	column   string
-	optional bool
 }
 
 // ruleName returns a rule's name in messages.

@@ -20,7 +20,7 @@ func TestTopicsAreFixedOrPatterns(t *testing.T) {
 	if len(got) != 3 || got[0].Rule != 0 || got[2].Table.String() != "app.c" {
 		t.Fatalf("got %v", got)
 	}
-	if got[0].Topic != "" || got[0].Template != "outbox.event.{aggregate_type}" || got[1].Topic != "fixed.one" {
+	if got[0].Topic != "" || got[0].Template != "outbox.event.{aggregate_type|topic}" || got[1].Topic != "fixed.one" {
 		t.Errorf("got %+v", got)
 	}
 	for _, c := range []struct {

@@ -1,6 +1,8 @@
 package app
 
 import (
+	"encoding/json"
+	"slices"
 	"testing"
 
 	"outbox-relay/config"
@@ -12,6 +14,7 @@ import (
 
 // The literals in this file are what release 0.11.0, built with Go 1.26, stores in its checkpoint. With any other
 // result, an upgrade looks like a change of rules, and a relay that is upgraded during a stall publishes duplicates.
+// That is intended only for the rule with the preset cloudevents, whose records have changed since.
 
 func loadEveryRuleSetting(t *testing.T) *config.Config {
 	t.Helper()
@@ -22,14 +25,18 @@ func loadEveryRuleSetting(t *testing.T) *config.Config {
 
 func TestHashOfTheRoutingIsPinned(t *testing.T) {
 	t.Parallel()
-	pinned.JSON(t, routingFingerprint(loadEveryRuleSetting(t)), `"18bebb8b502f2a928e9bce7964970f74"`)
+	cfg := loadEveryRuleSetting(t)
+	pinned.JSON(t, routingFingerprint(cfg), `"dcd748c199959160d205ad98925e183a"`)
+
+	cfg.Tables = slices.Delete(cfg.Tables, 1, 2) // the rule with the preset cloudevents
+	pinned.JSON(t, routingFingerprint(cfg), `"ab31158bf7d38f11b06d001f677c88d2"`)
 }
 
 func TestHashesOfTheAuditArePinned(t *testing.T) {
 	t.Parallel()
 	pinned.JSON(t, auditFingerprints(loadEveryRuleSetting(t)), `{
 		"shop.%_outbox":{"route":"5f76923c6822", "content":"5eff26d80981", "matches":["7ebba0e76eab"]},
-		"shop.events_%":{"route":"a66172834f8a", "content":"d338a9de3a25", "matches":["7ebba0e76eab"]},
+		"shop.events_%":{"route":"e1381566c97f", "content":"ea41e549f088", "matches":["7ebba0e76eab"]},
 		"shop.plain":{"route":"c9a40c7acdd7", "content":"96d8a9650171", "matches":["33a29186172b"]}
 	}`)
 }
@@ -59,12 +66,28 @@ const storedRules = `[
 	"Preset":"debezium"}}
 ]`
 
+// revisedRule is today's form of the rule with the preset cloudevents.
+const revisedRule = `{"table":"shop.events_%", "settings":{"CloudEvents":{"DataContentType":"application/json",
+	"DataSchema":"urn:order", "Extensions":[{"Name":"tenant", "Value":"{tenant}"}], "ID":"{uuid}", "Mode":"structured",
+	"Source":"/shop", "Subject":"{order_id}", "Type":"{kind}"}, "Columns":{"aggregate_id":"order_id"},
+	"Headers":[{"Name":"*", "Value":"{headers of a later release}"}], "NullKey":"poison", "Otherwise":"poison",
+	"PartitionKey":"{tenant}", "Poison":{"Policy":"halt", "Topic":"outbox.dead-letter"}, "Preset":"cloudevents",
+	"Revised":{"CloudEvents":{"DataContentType":"application/json", "DataSchema":"urn:order",
+	"Extensions":[{"Name":"tenant", "Value":"{tenant}"}], "ID":"{uuid}", "Mode":"structured", "Source":"/shop",
+	"Subject":"{order_id}", "Type":"{kind}"}, "Columns":{"aggregate_id":"order_id"}, "NullKey":"poison",
+	"Otherwise":"poison", "PartitionKey":"{tenant}", "Poison":{"Policy":"halt", "Topic":"outbox.dead-letter"},
+	"Preset":"cloudevents"}, "Topic":"outbox.event.{aggregate_type|topic}"}}`
+
 func TestStoredRulesArePinned(t *testing.T) {
 	t.Parallel()
+	var released []json.RawMessage
+	sandbox.Require(t, json.Unmarshal([]byte(storedRules), &released))
+	want := "[" + string(released[0]) + "," + revisedRule + "," + string(released[2]) + "]"
+
 	cfg := loadEveryRuleSetting(t)
 	rules := inspect.RuleHistory(cfg).Rules
-	pinned.JSON(t, rules, storedRules)
+	pinned.JSON(t, rules, want)
 
 	cfg.Tables = setup.RestoredRules(rules)
-	pinned.JSON(t, inspect.RuleHistory(cfg).Rules, storedRules)
+	pinned.JSON(t, inspect.RuleHistory(cfg).Rules, want)
 }

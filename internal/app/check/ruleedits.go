@@ -6,18 +6,22 @@ import (
 
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
+	"outbox-relay/internal/adopt/production"
 	"outbox-relay/internal/app/inspect"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/kafka/kafkaread"
+	"outbox-relay/internal/kafka/recordsize"
 	"outbox-relay/internal/problem/checks"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/relay/preflight"
+	"outbox-relay/router"
 )
 
 // An edited rule can pass every other check and still harm consumers. For example, a new key moves most aggregates to
 // another partition, where their new events can overtake their old ones. If the rules differ from those in the
 // checkpoint, this file therefore reads recent rows, so that ruleedits_compare.go can route them with both sets of
-// rules. No item fails, because an edit is usually intended, and a failure would make the relay refuse the reload.
+// rules. No edit fails, because an edit is usually intended, and a failure would make the relay refuse the reload. An
+// upgrade can change the records too. Nobody intends a halt then, so a row that would halt the new release fails.
 
 const (
 	comparedRows    = 100              // for one group of tables
@@ -35,22 +39,27 @@ func checkRuleEdits(
 
 	edits, err := inspect.FindRuleEdits(ctx, cfg, stored)
 	if err != nil {
-		return []preflight.Item{areaRules.item(notCompared("", err))}
+		return []preflight.Item{areaRules.item(notCompared("", "edit", err))}
 	}
 
 	// The checks of Kafka report the errors of these lookups.
 	partitions := func(string) int32 { return 0 }
+	var needsCodec func(*router.Record) bool
 	if kafkaResponds && len(edits.Groups) > 0 {
 		if cluster, err := kafkaread.Connect(ctx, cfg.Kafka.Brokers, setup.KafkaConn(cfg)); err == nil {
 			defer cluster.Close()
 			partitions = cachedPartitions(ctx, cluster)
+			if edits.Upgrade && !production.ReadWritten(cfg).Has("kafka.compression") {
+				needsCodec = fitsOnlyWithLZ4(ctx, cfg, cluster)
+			}
 		}
 	}
 
 	for _, group := range edits.Groups {
 		c := editComparison{
 			before: edits.Before, after: edits.After, place: setup.KafkaOptions(cfg).PartitionOf, partitions: partitions,
-			now: time.Now(), namesTables: len(group.Tables) > 1,
+			now: time.Now(), namesTables: len(group.Tables) > 1, upgrade: edits.Upgrade, needsCodec: needsCodec,
+			halts: func(rule int) bool { return setup.PoisonOfRule(cfg, rule).Policy == config.PolicyHalt },
 		}
 		err := compareRecentRows(ctx, &c, group.Tables)
 		items = append(items, areaRules.items(c.results(group.Name, err))...)
@@ -91,7 +100,25 @@ func cachedPartitions(ctx context.Context, cluster *kafkaread.Cluster) func(topi
 	}
 }
 
+// fitsOnlyWithLZ4 returns a function that reports whether a record needs the codec that was the default up to release
+// 0.11.0. A topic whose limit cannot be read takes any record.
+func fitsOnlyWithLZ4(ctx context.Context, cfg *config.Config, cluster *kafkaread.Cluster) func(*router.Record) bool {
+	var meter recordsize.Meter
+	limits := map[string]int{}
+	return func(rec *router.Record) bool {
+		if _, known := limits[rec.Topic]; !known {
+			topic, _ := cluster.Describe(ctx, rec.Topic)
+			limits[rec.Topic] = topic.MaxMessage
+		}
+		exceeds := func(codec string) bool {
+			return meter.Exceeds(rec, recordsize.LimitOf(limits[rec.Topic], int(cfg.Kafka.MaxRequestSize), codec))
+		}
+		return exceeds(cfg.Kafka.Compression) && !exceeds("lz4")
+	}
+}
+
 // notCompared returns the result for edited rules whose effect is unknown.
-func notCompared(table string, cause error) checks.Result {
-	return checks.New(checks.Unknown, editCheck, table, "cannot show what the edit changes: "+cause.Error(), stepDryRun)
+func notCompared(table, change string, cause error) checks.Result {
+	what := "cannot show what the " + change + " changes: " + cause.Error()
+	return checks.New(checks.Unknown, editCheck, table, what, stepDryRun)
 }

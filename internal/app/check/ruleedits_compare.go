@@ -26,8 +26,11 @@ var (
 	stepKey    = problem.Do("new events could overtake the earlier events of their key, so follow " +
 		"docs/build/rules.md#changing-a-key")
 	stepTopic     = problem.Do("let consumers finish the old topic first; see docs/build/rules.md#changing-a-topic")
-	stepConsumers = problem.Do("before you apply the edit, make sure that your consumers expect this")
+	stepConsumers = problem.Do("before you apply the change, make sure that your consumers expect this")
 	stepRule      = problem.Do("correct the rule, unless such rows should no longer be published")
+
+	stepUpgrade = problem.Do("before you upgrade, follow the steps for this release in CHANGELOG.md")
+	stepCodec   = problem.Do("to keep compressing, set kafka.compression: lz4; or raise the topic's max.message.bytes")
 
 	stepRepeatedHeader = problem.Do("choose another name, because a consumer may read either of the two headers")
 )
@@ -40,11 +43,14 @@ var (
 // editEffect is one way in which an edit can change a row's record.
 type editEffect struct {
 	state checks.State
-	text  string       // continues "the edit", and has a %s for the affected rows
+	text  string       // continues "the edit" or "the upgrade", and has a %s for the affected rows
 	step  problem.Step // also keeps a terminal from folding away an item whose state is ok
 }
 
 var (
+	haltsRelay      = &editEffect{checks.Failed, "would halt the relay at %s", stepUpgrade}
+	haltsAtSize     = &editEffect{checks.Failed, "would halt the relay at %s", stepCodec}
+	makesTooLarge   = &editEffect{checks.Warning, "turns %s into poison rows", stepCodec}
 	makesPoison     = &editEffect{checks.Warning, "turns %s into poison rows", stepRule}
 	ignoresRow      = &editEffect{checks.Warning, "makes the relay ignore %s", stepRule}
 	changesTopic    = &editEffect{checks.Warning, "changes the topic of %s", stepTopic}
@@ -62,6 +68,7 @@ var (
 
 	// editEffects has the order of the report.
 	editEffects = []*editEffect{
+		haltsRelay, haltsAtSize, makesTooLarge,
 		makesPoison, ignoresRow, changesTopic, changesKey, movesPartition, mayMove, removesHeaders, repeatsHeader,
 		publishesRow, addsHeaders, changesHeader, reordersHeaders, changesValue, changesTime,
 	}
@@ -74,6 +81,12 @@ type editComparison struct {
 	partitions    func(topic string) int32 // returns 0 if the number is unknown
 	now           time.Time                // stands in for the commit time, which a table does not record
 	namesTables   bool                     // the rows come from several tables, so an example must name its table
+
+	// upgrade is set if a new release changes the records. halts reports whether a rule halts at a poison row, and
+	// needsCodec whether a record is too large without the earlier release's compression. needsCodec may be nil.
+	upgrade    bool
+	halts      func(rule int) bool
+	needsCodec func(*router.Record) bool
 
 	rows     int                    // the number of rows that were compared
 	marked   int                    // the number of rows that were left out because marking has changed them
@@ -109,6 +122,8 @@ func (c *editComparison) add(ctx context.Context, row *outboxread.Row) error {
 
 	wasIgnored, isIgnored := old == nil && oldPoison == nil, edited == nil && poison == nil
 	switch {
+	case poison != nil && oldPoison == nil && c.upgrade && c.halts(poison.Rule):
+		c.note(haltsRelay, "for %s, %s", describePoison(poison))
 	case poison != nil && oldPoison == nil:
 		c.note(makesPoison, "for %s, %s", poison.Detail)
 	case isIgnored && !wasIgnored:
@@ -119,8 +134,29 @@ func (c *editComparison) add(ctx context.Context, row *outboxread.Row) error {
 		c.compareDestinations(old, edited)
 		c.compareHeaders(old.Headers, edited.Headers)
 		c.compareContents(old, edited)
+		c.compareSize(edited)
 	}
 	return nil
+}
+
+// describePoison says why a row is poison, and names the column if one is at fault.
+func describePoison(p *router.Poison) string {
+	if p.Column == "" {
+		return p.Detail
+	}
+	return p.Detail + " (column " + p.Column + ")"
+}
+
+// compareSize notes a record that Kafka accepted only because the earlier release compressed it.
+func (c *editComparison) compareSize(rec *router.Record) {
+	if c.needsCodec == nil || !c.needsCodec(rec) {
+		return
+	}
+	effect := makesTooLarge
+	if c.halts(int(rec.Rule)) {
+		effect = haltsAtSize
+	}
+	c.note(effect, "%s fits into topic %s only if it is compressed", rec.Topic)
 }
 
 // record returns a row's record as it would be published, or the reason why the row is poison. Both are nil if the
@@ -226,21 +262,26 @@ func (c *editComparison) note(effect *editEffect, example string, args ...any) {
 
 // results returns one result for each effect of the edit. err is the reason why some rows were not compared, or nil.
 func (c *editComparison) results(table string, err error) (results []checks.Result) {
+	change := "edit"
+	if c.upgrade {
+		change = "upgrade"
+	}
+
 	for _, effect := range editEffects {
 		if n := c.counts[effect]; n > 0 {
 			rows := fmt.Sprintf("%d of %s", n, quote.Count(c.rows, "recent row"))
-			what := "the edit " + fmt.Sprintf(effect.text, rows) + "; " + c.examples[effect]
+			what := "the " + change + " " + fmt.Sprintf(effect.text, rows) + "; " + c.examples[effect]
 			results = append(results, checks.New(effect.state, editCheck, table, what, effect.step))
 		}
 	}
 
 	switch {
 	case err != nil:
-		results = append(results, notCompared(table, err))
+		results = append(results, notCompared(table, change, err))
 	case c.rows == 0 && c.marked > 0:
-		results = append(results, notCompared(table, errOnlyMarkedRows))
+		results = append(results, notCompared(table, change, errOnlyMarkedRows))
 	case c.rows == 0:
-		results = append(results, notCompared(table, errNoRowsToCompare))
+		results = append(results, notCompared(table, change, errNoRowsToCompare))
 	}
 	return results
 }

@@ -212,7 +212,7 @@ func TestRarerEditsOfARuleAreDescribed(t *testing.T) {
 			before: headers("a", "{payload->>$.none|or:aggregate_type}"), after: headers("a", "{tenant}"),
 			adjust: func(c *editComparison, row *outboxread.Row) {
 				null(c, row)
-				c.before.Encoder = encoderFunc(func(rec *router.Record) error { rec.Headers[3].Value = []byte{}; return nil })
+				c.before.Encoder = encoderFunc(func(rec *router.Record) error { rec.Headers[4].Value = []byte{}; return nil })
 			},
 			want: []string{`"a" would change from "" to null`},
 		},

@@ -19,6 +19,8 @@ type RuleEdits struct {
 	// Groups has the existing tables whose records may change. The tables of one group had the same rules, and have the
 	// same rules now, as the tables of a pattern usually do.
 	Groups []EditedTables
+	// Upgrade is set if an earlier release stored the rules, and this release gives them another meaning.
+	Upgrade bool
 }
 
 // EditedTables are tables to which the same edit applies.
@@ -40,7 +42,7 @@ func FindRuleEdits(ctx context.Context, cfg *config.Config, stored *checkpoint.C
 		return RuleEdits{}, nil
 	}
 	last := history.Periods[len(history.Periods)-1].Rules
-	if last.Equal(storedRules(cfg)) {
+	if last.Equal(setup.StoredRules(cfg)) {
 		return RuleEdits{}, nil
 	}
 
@@ -53,7 +55,7 @@ func FindRuleEdits(ctx context.Context, cfg *config.Config, stored *checkpoint.C
 	earlier := *cfg
 	earlier.Tables = setup.RestoredRules(last)
 	in := Inspector{cfg: cfg, readerConfig: cfg, rows: rows}
-	edits := RuleEdits{Before: in.readerFor(&earlier), After: WithBinlog(rows, *cfg)}
+	edits := RuleEdits{Before: in.readerFor(&earlier), After: WithBinlog(rows, *cfg), Upgrade: setup.UpgradeChanges(last)}
 	if edits.Before != nil { // nil if the stored rules do not compile, as when a later release has written them
 		edits.Groups = groupEditedTables(&earlier, cfg, rows.Tables, rows.FoldCase || cfg.Source.IgnoreTableCase)
 	}
@@ -87,5 +89,5 @@ func recordSettings(rules []config.Table) rulehistory.Rules {
 		t.AfterPublish, t.Poll, t.Poison = config.AfterPublish{}, config.TablePolling{}, config.Poison{}
 		bare.Tables = append(bare.Tables, t)
 	}
-	return storedRules(&bare)
+	return setup.StoredRules(&bare)
 }

@@ -100,7 +100,7 @@ func (in *Inspector) Verifier(sources []*config.Config) *verify.Verifier {
 			return setup.DeadLetterProgress(ctx, cfg, topic)
 		},
 		Marking:       setup.CommandMarking(cfg),
-		Rules:         storedRules(cfg),
+		Rules:         setup.StoredRules(cfg),
 		Compile:       func(rules rulehistory.Rules) *verify.RuleSet { return in.compileEarlier(rules, visible) },
 		SkipsPoison:   func(rule int) bool { return setup.PoisonOfRule(cfg, rule).Policy == config.PolicySkip },
 		HaltsOnPoison: func(rule int) bool { return setup.PoisonOfRule(cfg, rule).Policy == config.PolicyHalt },
@@ -164,8 +164,10 @@ var idTemplate = regexp.MustCompile(`(?i)\{id[|}]`)
 func IDHeaders(cfg *config.Config) []string {
 	names := []string{"id", "ce_id"}
 	for _, t := range cfg.Tables {
+		// A second copy of the id is left out, because the records of an existing publisher have only the first.
+		hasID := slices.ContainsFunc(t.Headers, func(h config.Header) bool { return h.Name == "id" })
 		for _, header := range t.Headers {
-			if idTemplate.MatchString(header.Value) {
+			if isCopy := hasID && header.Name == router.RowIDHeader; !isCopy && idTemplate.MatchString(header.Value) {
 				names = append(names, header.Name)
 			}
 		}

@@ -2,7 +2,6 @@ package inspect
 
 import (
 	"context"
-	"maps"
 	"slices"
 	"time"
 
@@ -13,7 +12,6 @@ import (
 	"outbox-relay/internal/readback/audit"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
-	"outbox-relay/internal/support/stable"
 	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/router"
 )
@@ -27,7 +25,7 @@ const (
 // RuleHistory returns relay.Options.RuleHistory.
 func RuleHistory(cfg *config.Config) *rulehistory.Options {
 	return &rulehistory.Options{
-		Rules: storedRules(cfg), Polls: cfg.Source.Polls(), Audited: audit.Through,
+		Rules: setup.StoredRules(cfg), Polls: cfg.Source.Polls(), Audited: audit.Through,
 		Snapshots: func(table string, firstStart bool) bool {
 			return !cfg.Source.Polls() && slices.ContainsFunc(cfg.Tables, func(t config.Table) bool {
 				if firstStart {
@@ -70,37 +68,6 @@ func contentsOf(ctx context.Context, cfg *config.Config, tables []string) map[st
 	return contents
 }
 
-// storedRules returns what decides the records of each rule and how its table is read, as the JSON of a config.Table.
-func storedRules(cfg *config.Config) (rules rulehistory.Rules) {
-	for _, t := range cfg.Tables {
-		settings := stable.Members(t)
-		for _, key := range []string{"Table", "From", "Snapshot"} {
-			delete(settings, key)
-		}
-		marks, _ := settings["AfterPublish"].(map[string]any)
-		maps.DeleteFunc(marks, func(key string, _ any) bool { return key != "Action" && key != "Columns" && key != "Values" })
-		dropEmpty(settings)
-		rules = append(rules, rulehistory.Rule{Table: setup.NameOf(t.Table), Settings: stable.JSON(settings)})
-	}
-	return rules
-}
-
-// dropEmpty removes the members with zero values, so that a new setting does not look like a change.
-func dropEmpty(object map[string]any) {
-	maps.DeleteFunc(object, func(_ string, member any) bool {
-		switch member := member.(type) {
-		case map[string]any:
-			dropEmpty(member)
-			return len(member) == 0
-		case []any:
-			return len(member) == 0
-		case bool:
-			return !member
-		}
-		return member == nil || member == ""
-	})
-}
-
 // compileEarlier implements verify.Verifier.Compile. visible are the topics that the account can see.
 func (in *Inspector) compileEarlier(rules rulehistory.Rules, visible []string) *verify.RuleSet {
 	cfg := *in.cfg
@@ -134,6 +101,7 @@ func valueOf(t config.Table) config.Table {
 	t.Headers = slices.DeleteFunc(slices.Clone(t.Headers), func(header config.Header) bool {
 		return !CarriesID(header.Name, header.Value)
 	})
+	t = setup.WithoutOptionalHeaders(t)
 	t.Debezium.Additional = nil
 	t.CloudEvents.Extensions = nil
 	if t.Preset != config.PresetDebezium {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"reflect"
 	"slices"
 	"strings"
 	"time"
@@ -136,6 +137,11 @@ func PlainIDHeaders(cfg *config.Config) func(table string) []string {
 	return func(table string) (names []string) {
 		name, _ := router.ParseTableName(table) // no rule covers the zero value
 		for _, rule := range RulesCovering(cfg, name, true) {
+			// Unless the rule chooses the id of its CloudEvents, that id is the row's if the record has no RowIDHeader.
+			choosesID := rule.CloudEvents.ID != "" || rule.Columns[router.RowIDHeader] != ""
+			if rule.Preset == config.PresetCloudEvents && !choosesID {
+				names = append(names, router.RowIDHeader, "ce_id")
+			}
 			for _, h := range append([]config.Header{{Name: "ce_id", Value: rule.CloudEvents.ID}}, rule.Headers...) {
 				if strings.EqualFold(h.Value, "{id}") {
 					names = append(names, h.Name)
@@ -163,5 +169,13 @@ func MarkRedriven(ctx context.Context, cfg *config.Config, q *redrive.Queue) (re
 		MarkDelay: min(cfg.Checkpoint.Interval+2*time.Second, maxFailureDelay),
 	}
 	o.Routes.FoldCase = cfg.Source.IgnoreTableCase
+	if c, err := ReadCheckpoint(ctx, cfg); err == nil { // without the history, the rows of earlier rules stay failed
+		for _, era := range Eras(cfg, c)[1:] {
+			era.Routes.FoldCase = o.Routes.FoldCase
+			if !reflect.DeepEqual(era.Routes.Rules, o.Routes.Rules) {
+				o.Earlier = append(o.Earlier, era.Routes)
+			}
+		}
+	}
 	return q.MarkRows(ctx, o)
 }

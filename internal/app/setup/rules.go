@@ -2,7 +2,6 @@ package setup
 
 import (
 	"cmp"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/url"
@@ -11,7 +10,6 @@ import (
 	"uuid"
 
 	"outbox-relay/config"
-	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/relay"
 	"outbox-relay/router"
 	"outbox-relay/router/debezium"
@@ -38,6 +36,7 @@ func Rules(cfg *config.Config) []router.Rule {
 			TimeZone:  t.TimeZone,
 			Partition: t.Partition, When: t.When, Otherwise: t.Otherwise, Tombstone: t.Tombstone, NullKey: t.NullKey,
 			Poison: t.Poison.Policy, WhenNot: t.WhenNot, Columns: t.Columns, PartitionKey: t.PartitionKey,
+			Revision: revisionOf(t),
 		}
 		if t.Schema.Format != "" {
 			r.Subject = cmp.Or(t.Schema.Subject, "{@topic}-value")
@@ -118,16 +117,4 @@ func PoisonOfRule(cfg *config.Config, rule int) config.Poison {
 		return cfg.Tables[rule].Poison
 	}
 	return cfg.Poison
-}
-
-// RestoredRules reverses storedRules. It returns nil if a rule cannot be read.
-func RestoredRules(rules rulehistory.Rules) (tables []config.Table) {
-	for _, rule := range rules {
-		var t config.Table
-		if json.Unmarshal(rule.Settings, &t) != nil || t.Table.UnmarshalText([]byte(rule.Table)) != nil {
-			return nil
-		}
-		tables = append(tables, t)
-	}
-	return tables
 }

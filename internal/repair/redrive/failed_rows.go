@@ -35,8 +35,11 @@ import (
 
 // Outbox gives access to the tables whose rows have become dead letters, and to the rules that build their records.
 type Outbox struct {
-	Rows    *afterpublish.FailedRows // reads the failed rows, and marks or deletes them
-	Routes  router.Options
+	Rows   *afterpublish.FailedRows // reads the failed rows, and marks or deletes them
+	Routes router.Options
+	// Earlier are the rules that the relay has run with before, newest first. A dead letter keeps the record that the
+	// rules of its time built, for example without the headers that an upgrade has added since.
+	Earlier []router.Options
 	Encoder relay.Encoder // encodes a value with its schema; may be nil
 	// MarkDelay is how long the relay may take to mark the row of a dead letter as failed.
 	MarkDelay time.Duration
@@ -357,18 +360,52 @@ func (o *Outbox) findCandidateRows(
 		}
 		searched[name] = true
 
-		r := failedRowRouter{Outbox: o}
+		routers := []failedRowRouter{{Outbox: o, routes: o.Routes}}
+		for _, routes := range o.Earlier {
+			routers = append(routers, failedRowRouter{Outbox: o, routes: routes})
+		}
 		if err := o.Rows.Each(ctx, table, func(row *afterpublish.FailedRow) error {
-			fingerprints, err := r.possibleFingerprints(ctx, row)
-			if i := slices.IndexFunc(fingerprints, func(f fingerprint) bool { return all[f] != nil }); i >= 0 {
-				rows[fingerprints[i]] = append(rows[fingerprints[i]], r.newCandidate(row))
-			}
-			return err
+			return addCandidate(ctx, routers, row, all, rows)
 		}); err != nil {
 			return nil, nil, err
 		}
 	}
 	return rows, searched, nil
+}
+
+// addCandidate adds a row to rows if it has the fingerprint of a dead letter. The first of routers has today's rules.
+// Earlier rules count only if a dead letter also has their headers, and they are skipped if they no longer fit the
+// table.
+func addCandidate(
+	ctx context.Context, routers []failedRowRouter, row *afterpublish.FailedRow, all deadLetterIndex,
+	rows map[fingerprint][]candidateRow,
+) error {
+	var chosen *candidateRow
+	var chosenFor fingerprint
+	for n := range routers {
+		fingerprints, err := routers[n].possibleFingerprints(ctx, row)
+		if err != nil && n == 0 {
+			return err
+		}
+		i := slices.IndexFunc(fingerprints, func(f fingerprint) bool { return all[f] != nil })
+		if i < 0 {
+			continue
+		}
+
+		candidate := routers[n].newCandidate(row)
+		matches := slices.ContainsFunc(all[fingerprints[i]], candidate.matches)
+		if matches || n == 0 {
+			chosen, chosenFor = &candidate, fingerprints[i]
+		}
+		if matches {
+			break
+		}
+	}
+
+	if chosen != nil {
+		rows[chosenFor] = append(rows[chosenFor], *chosen)
+	}
+	return nil
 }
 
 // madeUpRowNumber stands in for a row's number within its transaction, which the table does not store.
@@ -380,6 +417,7 @@ const madeUpRowNumber = 0
 type failedRowRouter struct {
 	*Outbox
 
+	routes             router.Options
 	router             *router.Router
 	binding            *router.Binding // the rules for the table; set at the first row
 	cells              []event.Cell    // the current row, without the columns that marking has changed
@@ -392,7 +430,7 @@ func (r *failedRowRouter) possibleFingerprints(
 	ctx context.Context, row *afterpublish.FailedRow,
 ) (fingerprints []fingerprint, err error) {
 	if r.binding == nil {
-		routes := r.Routes
+		routes := r.routes
 		routes.FoldCase = routes.FoldCase || row.Table.FoldCase
 		if r.router, err = router.New(routes); err != nil {
 			return nil, err

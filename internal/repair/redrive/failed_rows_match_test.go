@@ -169,7 +169,7 @@ func TestOnlyAnUnchangedRowFindsItsDeadLetterWithoutItsCommitTime(t *testing.T) 
 	} {
 		rule.Table, rule.Topic, rule.Key, rule.Value = "app.o", "t", "k", "{payload}"
 		routes := router.Options{Rules: []router.Rule{rule}}
-		r := failedRowRouter{Outbox: &Outbox{Routes: routes, Encoder: failingEncoder{new(router.Poison)}}}
+		r := failedRowRouter{Outbox: &Outbox{Encoder: failingEncoder{new(router.Poison)}}, routes: routes}
 
 		for payload, want := range map[string]bool{"inserted": true, "rewritten": false} {
 			prints, err := r.possibleFingerprints(t.Context(), textRow(payload))
@@ -190,7 +190,7 @@ func TestOnlyAnUnchangedRowFindsItsDeadLetterWithoutItsCommitTime(t *testing.T) 
 func TestARuleThatDoesNotFitIsAnError(t *testing.T) {
 	for _, value := range []string{"{", "{absent}"} {
 		rule := router.Rule{Table: "app.o", Preset: "none", Topic: "t", Key: "k", Value: value}
-		r := failedRowRouter{Outbox: &Outbox{Routes: router.Options{Rules: []router.Rule{rule}}}}
+		r := failedRowRouter{Outbox: new(Outbox), routes: router.Options{Rules: []router.Rule{rule}}}
 		if got, err := r.possibleFingerprints(t.Context(), textRow("v")); err == nil {
 			t.Errorf("%s: got %x", value, got)
 		}

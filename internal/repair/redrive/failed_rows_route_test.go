@@ -46,9 +46,49 @@ func TestWhichDeadLettersAFailedRowCanHave(t *testing.T) {
 			want = append(want, fingerprintOf("app.o", "t", []byte("k"), identity, deadletter.HashOf([]byte("v"))))
 		}
 
-		r := failedRowRouter{Outbox: &Outbox{Routes: router.Options{Rules: []router.Rule{c.rule}}, Encoder: c.encoder}}
+		r := failedRowRouter{Outbox: &Outbox{Encoder: c.encoder}, routes: router.Options{Rules: []router.Rule{c.rule}}}
 		if got, err := r.possibleFingerprints(t.Context(), &c.row); (err != nil) != c.fails || !slices.Equal(got, want) {
 			t.Errorf("%s: got %x and %v, want %x", name, got, err, want)
+		}
+	}
+}
+
+func TestAFailedRowMatchesADeadLetterOfEarlierRules(t *testing.T) {
+	const utf8mb4 = 255
+	row := &afterpublish.FailedRow{Name: []byte("app.o:7"), Row: &binlog.Row{
+		Table: &event.Table{Schema: "app", Name: "o", HasNames: true, Columns: []event.Column{
+			{Name: "payload", Type: event.ColumnVarchar, Meta: 200, Collation: utf8mb4},
+		}},
+		Cells: []event.Cell{{State: event.CellValue, Raw: []byte("v")}},
+	}}
+	withHeader := func(value string) failedRowRouter {
+		rule := router.Rule{
+			Table: "app.o", Preset: "none", Topic: "t", Key: "k", Value: "{payload}",
+			Headers: []router.HeaderRule{{Name: "h", Value: value}},
+		}
+		return failedRowRouter{Outbox: new(Outbox), routes: router.Options{Rules: []router.Rule{rule}}}
+	}
+	published := &router.Record{Partition: router.AnyPartition, Headers: []router.Header{{Key: "h", Value: []byte("old")}}}
+	letter := deadLetter{headers: hashHeaders(published), headerNames: headerNames(published)}
+	own := fingerprintOf("app.o", "t", []byte("k"), "row app.o:7", deadletter.HashOf([]byte("v")))
+
+	for name, c := range map[string]struct {
+		headers []string // of today's rule, and then of the earlier ones
+		matches bool
+	}{
+		"today's rule":              {[]string{"old", "older"}, true},
+		"an earlier rule":           {[]string{"new", "old"}, true},
+		"after a rule that misfits": {[]string{"new", "{dropped}", "old"}, true},
+		"no rule":                   {[]string{"new", "older"}, false},
+	} {
+		var routers []failedRowRouter
+		for _, value := range c.headers {
+			routers = append(routers, withHeader(value))
+		}
+		rows := map[fingerprint][]candidateRow{}
+		err := addCandidate(t.Context(), routers, row, deadLetterIndex{own: {letter}}, rows)
+		if err != nil || len(rows[own]) != 1 || rows[own][0].matches(letter) != c.matches {
+			t.Errorf("%s: got %+v and %v", name, rows, err)
 		}
 	}
 }

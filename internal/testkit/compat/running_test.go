@@ -8,11 +8,13 @@ import (
 	"net/http"
 	"os/exec"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"outbox-relay/internal/testkit/sandbox"
+	"outbox-relay/router"
 )
 
 var (
@@ -148,6 +150,13 @@ func TestRecordBytes(t *testing.T) {
 	wantKept(t, releases, 2, func(b *build, facts surface) {
 		catchUp(b)
 		for _, m := range consume(t, s.topic)[seen:] {
+			// The table has no idempotency key, so the preset now repeats the id. The changelog announces that header.
+			if b == current {
+				if h := m.Headers[3]; h.Key != router.RowIDHeader || string(h.Value) != string(m.Headers[0].Value) {
+					t.Errorf("the record does not repeat its id: %q", m.Headers)
+				}
+				m.Headers = slices.Delete(m.Headers, 3, 4)
+			}
 			facts.add(fmt.Sprintf("record %q %q %q %d", m.Key, m.Value, m.Headers, m.Millis))
 			seen++
 		}
