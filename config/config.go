@@ -334,7 +334,7 @@ func Default() *Config {
 		},
 		Kafka: Kafka{
 			Delivery:           DeliveryAtLeastOnce,
-			Compression:        "lz4",
+			Compression:        "none",
 			Partitioner:        "murmur2",
 			TransactionTimeout: time.Minute,
 			CreateTopics:       CreateTopics{Partitions: 6, ReplicationFactor: 3},

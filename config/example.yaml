@@ -88,16 +88,15 @@ tables:
     # cloudevents publishes the outbox columns as CloudEvents 1.0.
     # none uses only the templates below.
     preset: outbox
-    # The table's own names for the preset's columns.
+    # The table's own names for the preset's columns. headers: none leaves out the members of the column headers, and
+    # outbox_id: none the header that repeats the row's id.
     # columns: {aggregate_id: aggregateId}
     # Templates over columns, JSON paths and filters. They override the preset's. See docs/reference/templates.md.
-    topic: "outbox.event.{aggregate_type|topic}"
-    key: "{aggregate_id}"
-    value: "{payload}"
+    # topic: "outbox.event.{aggregate_type|topic}"
+    # key: "{aggregate_id}"
+    # value: "{payload}"
     # Added after the preset's headers, in this order. The name * makes a header of each member of a JSON object.
-    # Each rule needs its own list. Remove this one if the table has no column headers.
-    headers:
-      - {name: "*", value: "{headers}"}
+    # headers:
     #   - {name: tenant, value: "{tenant_id}"}
     # A column for the record's timestamp, instead of kafka.timestamp. time_zone applies to a DATETIME.
     # timestamp: created_at
@@ -141,7 +140,7 @@ tables:
     # Options of the cloudevents preset. See docs/build/formats.md.
     # cloudevents:
     #   mode: binary                            # or structured
-    #   id: "{idempotency_key}"                 # never reused, unlike the default "{id}"
+    #   id: "{idempotency_key}"                 # the default if that column is NOT NULL, and otherwise "{id}"
     #   source: "/orders/app.outbox_events"     # defaults to the relay's name and the table
     #   type: "{event_type}"
     #   subject: "{aggregate_id}"               # omitted if empty or NULL
@@ -203,10 +202,10 @@ kafka:
   # at-least-once or exactly-once. Exactly-once needs checkpoint.store: kafka, and consumers with
   # isolation.level=read_committed.
   # delivery: at-least-once
-  # none, gzip, snappy, lz4 or zstd. Without this key, the relay uses lz4. lz4 saves bandwidth and disk, but KafkaJS,
-  # kafka-python and aiokafka need an extra package for every codec except gzip. Batches of up to 1 KiB stay
-  # uncompressed, so a trial with small events does not show whether a consumer can read a codec.
-  compression: none
+  # none, gzip, snappy, lz4 or zstd. A codec saves bandwidth and disk, but KafkaJS, kafka-python and aiokafka need an
+  # extra package for every codec except gzip. Batches of up to 1 KiB stay uncompressed, so a trial with small events
+  # does not show whether a consumer can read a codec.
+  # compression: none
   # murmur2 (Java clients), crc32 (librdkafka) or fnv1a (sarama)
   # partitioner: murmur2
   # The record timestamp: commit or publish. Use publish if a backlog can be older than a topic's retention.
@@ -309,7 +308,8 @@ limits:
 http:
   # Serves metrics, health, readiness and status.
   address: ":9733"
-  # With a token, the status, the page and commands such as pause need it. Probes and metrics do not.
+  # Without a token, only this machine can read the status and the page, and only the relay's user and root can run
+  # commands such as pause. With a token, all of these need it instead. Probes and metrics never need it.
   # token_file: /run/secrets/outbox-relay-token
   # The server's certificate. The port then speaks only HTTPS.
   # tls:

@@ -44,7 +44,7 @@ func TestCheckLeadsFromTheQuickStartToProduction(t *testing.T) {
 
 	const file = "orders-relay/outbox-relay.yaml"
 	shown := o.wantShortCheck()
-	files := strings.NewReplacer("ca: <file>", "ca: "+ca.CAFile(), "<file>", o.write("token", "secret"))
+	files := strings.NewReplacer("ca: <file>", "ca: "+ca.CAFile())
 	text := pasteRecommended(t, fileText(t, o.dir+"/"+file), files.Replace(shown))
 	o.write(file, strings.Replace(text, k.Addrs()[0], k.ListenerAddrs("SECURE")[0], 1)) // "use their TLS port"
 

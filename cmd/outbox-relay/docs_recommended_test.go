@@ -55,8 +55,8 @@ func TestWhatIsShippedIsWhatIsRecommended(t *testing.T) {
 	}
 
 	for name, text := range shipped {
-		exceptions := []string{"source.tls.mode", "kafka.tls.mode", "http.token_file"} // they need the user's Secrets
-		if name == "single.yaml" || name == "kubernetes.yaml" {                        // one pod, with a volume
+		exceptions := []string{"source.tls.mode", "kafka.tls.mode"} // they need the user's Secrets
+		if name == "single.yaml" || name == "kubernetes.yaml" {     // one pod, with a volume
 			exceptions = append(exceptions, production.Store)
 		}
 
@@ -66,7 +66,7 @@ func TestWhatIsShippedIsWhatIsRecommended(t *testing.T) {
 				t.Errorf("%s lacks %q", name, r.Lines)
 			}
 		}
-		if !strings.HasPrefix(name, "kubernetes") && cfg.Kafka.Compression != page.Kafka.Compression {
+		if cfg.Kafka.Compression != page.Kafka.Compression {
 			t.Errorf("%s compresses with %s", name, cfg.Kafka.Compression)
 		}
 		got, want := cfg.Tables[0], page.Tables[0]

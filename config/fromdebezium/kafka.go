@@ -51,16 +51,11 @@ func (t *translator) kafka(exactlyOnce bool) {
 	t.kafkaSecurity(client)
 }
 
-// compression always writes the codec, because the defaults differ. Kafka's Java producer does not compress, whereas
-// the relay would use LZ4, which the connector's consumers may be unable to read.
+// compression translates the producer's codec. Without one, neither Kafka's Java producer nor the relay compresses.
 func (t *translator) compression() {
-	codec := t.text(producer + "compression.type")
-	if codec == "" {
-		codec = "none"
-		t.line("  # lz4 saves bandwidth and disk, but KafkaJS, kafka-python and aiokafka need an extra package " +
-			"to read it.")
+	if codec := t.text(producer + "compression.type"); codec != "" {
+		t.set("  compression", codec)
 	}
-	t.set("  compression", codec)
 }
 
 // withoutSchemes splits a list of brokers. Java clients ignore what precedes ://.

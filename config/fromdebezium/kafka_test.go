@@ -27,8 +27,8 @@ func TestConsumersNeedNoNewCodecAfterTheMigration(t *testing.T) {
 
 			yaml := string(result.YAML)
 			cfg, err := load(t, yaml)
-			if err != nil || cfg.Kafka.Compression != c.want || strings.Contains(yaml, "KafkaJS") != (c.want == "none") {
-				t.Errorf("want compression %s and a comment only for none: %v\n%s", c.want, err, yaml)
+			if err != nil || cfg.Kafka.Compression != c.want || strings.Contains(yaml, "compression") == (c.want == "none") {
+				t.Errorf("want compression %s and no line for the default: %v\n%s", c.want, err, yaml)
 			}
 		})
 	}

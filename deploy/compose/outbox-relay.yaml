@@ -6,11 +6,8 @@ source:
   start: snapshot
 tables:
   - table: shop.outbox_events
-    topic: "outbox.event.{aggregate_type|topic}"
-    headers: [{name: "*", value: "{headers}"}]
     after_publish: {action: mark, retention: 10m}
 kafka:
   brokers: [kafka:9092]
-  compression: none   # lz4 saves space, but some Kafka clients need an extra package for it
   create_topics: {enabled: true, partitions: 3, replication_factor: 1}
 poison: {policy: dead_letter, topic: outbox.dead-letter}

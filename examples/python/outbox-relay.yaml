@@ -4,5 +4,4 @@ source:
   mode: poll # needs neither GTIDs nor replication privileges
 tables:
   - table: ${env:MYSQL_DATABASE}.outbox_events
-    headers: [{name: "*", value: "{headers}"}]
     after_publish: {action: delete, retention: 24h} # a dry run deletes nothing

@@ -14,9 +14,9 @@ import (
 )
 
 // A relay without a configuration file uses the default rule, and neither init nor check has compared that rule with
-// its tables. It would look healthy until its first row, and would silently leave out a headers column. Such a relay
-// therefore checks its tables itself. It keeps running whatever it finds, because a migration may be about to create or
-// alter a table. The binlog reader already reports a table that is missing.
+// its tables. It would look healthy until its first row. Such a relay therefore checks its tables itself. It keeps
+// running whatever it finds, because a migration may be about to create or alter a table. The binlog reader already
+// reports a table that is missing.
 
 const (
 	// tableCheckTimeout bounds one check, which may delay the start of a session.
@@ -32,9 +32,8 @@ func (r *Runner) wireTableChecksLocked(o *relay.Options) {
 		return
 	}
 
-	// A session's review and its monitor never run at the same time, so these need no lock.
-	settled := false             // every table exists and fits
-	advised := map[string]bool{} // the tables whose headers column has been logged
+	// A session's review and its monitor never run at the same time, so this needs no lock.
+	settled := false // every table exists and fits
 	checkTables := func(ctx context.Context) {
 		ctx, cancel := context.WithTimeout(ctx, tableCheckTimeout)
 		defer cancel()
@@ -50,14 +49,6 @@ func (r *Runner) wireTableChecksLocked(o *relay.Options) {
 		}
 		r.misfits.Store(&found)
 		settled = complete && len(found) == 0
-
-		for _, item := range check.UnusedHeaders(ctx, cfg) {
-			if !advised[item.ID.Subject] {
-				advised[item.ID.Subject] = true
-				r.log.Warn("a headers column is not published; to publish it, write a configuration file with init",
-					"table", item.ID.Subject)
-			}
-		}
 	}
 
 	// The first check precedes the session, so that the status never says that all is well before it has a result.

@@ -13,8 +13,6 @@ config:
   tables:
     - table: shop.outbox_events
       preset: outbox
-      topic: "outbox.event.{aggregate_type|topic}"
-      headers: [{name: "*", value: "{headers}"}]
       after_publish: {action: delete, retention: 24h}   # deletes published rows after a day
   kafka:
     brokers: [k1:9094]
@@ -23,7 +21,6 @@ config:
       mechanism: scram-sha-512
       user: relay
       password_file: /run/secrets/outbox-relay/orders-secrets/kafka.secret
-    compression: none   # lz4 saves space, but some Kafka clients need an extra package to read it
   checkpoint:
     store: mysql
   http:

@@ -12,11 +12,8 @@ config:
     - {name: shard2, address: "shard2.shop.svc:3306"}
   tables:
     - table: shop.outbox_events
-      topic: "outbox.event.{aggregate_type|topic}"
-      headers: [{name: "*", value: "{headers}"}]
       after_publish: {action: delete, retention: 24h}   # deletes published rows after a day
   kafka:
     brokers: [kafka-bootstrap.kafka.svc:9092]
-    compression: none   # lz4 saves space, but some Kafka clients need an extra package to read it
   checkpoint:
     store: mysql

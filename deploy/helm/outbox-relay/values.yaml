@@ -57,6 +57,7 @@ job:
   group: ""
 
 port: 9733
+# Serves the probes and the metrics. The status page needs kubectl port-forward, unless config.http.token_file is set.
 service:
   enabled: true
 # Only with more than one replica.

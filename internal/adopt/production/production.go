@@ -70,15 +70,6 @@ func Lacking(c *config.Config) []Setting {
 		Why:     "keeps a typo in a row from creating a topic",
 		lacking: topics.ByBroker,
 	}, {
-		Key: "audit.enabled", Section: "audit", Lines: []string{"enabled: true"},
-		Why:     "verifies that each row reaches Kafka",
-		lacking: !c.Audit.Enabled,
-		Apply:   func() { c.Audit.Enabled = true },
-	}, {
-		Key: "http.token_file", Section: "http", Lines: []string{"token_file: <file>"},
-		Why:     "protects the port; use openssl rand -hex 32",
-		lacking: c.HTTP.TokenFile == "",
-	}, {
 		Key: Store, Section: "checkpoint", Lines: []string{"store: mysql"},
 		Why:     "allows a standby instance",
 		lacking: c.Checkpoint.Store == config.StoreFile,

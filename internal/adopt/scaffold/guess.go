@@ -13,6 +13,7 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/table/naming"
+	"outbox-relay/router"
 )
 
 // What applications call the columns of an outbox, the most telling name first.
@@ -43,6 +44,17 @@ func (t *table) addEventIDs() {
 		if isNamed(c, eventIDNames) {
 			t.header(c.Name, c)
 		}
+	}
+}
+
+// repeatRowID does for a rule without a preset what the preset outbox does by itself; see router.RowIDHeader.
+func (t *table) repeatRowID() {
+	hasEventID := slices.ContainsFunc(t.rule.Headers, func(h config.Header) bool {
+		c := t.find(h.Name)
+		return c != nil && isNamed(c, eventIDNames) && !c.Nullable
+	})
+	if t.rule.Preset == config.PresetNone && !hasEventID {
+		t.header(router.RowIDHeader, t.id())
 	}
 }
 
@@ -86,6 +98,7 @@ func (t *table) guess() error {
 			payload.Name)
 	}
 	t.addEventIDs()
+	t.repeatRowID()
 	t.spreadHeaders()
 	return nil
 }
@@ -130,7 +143,9 @@ func (t *table) usePreset() bool {
 		}
 	}
 	t.rule.Preset, t.rule.Columns = config.PresetOutbox, renamed
-	t.rule.Topic = "outbox.event." + t.topicOf(columns["aggregate_type"])
+	if kind := columns["aggregate_type"]; kind.Nullable {
+		t.rule.Topic = "outbox.event." + t.topicOf(kind)
+	}
 	if columns["aggregate_id"].Nullable {
 		t.rule.NullKey = config.PolicyAllow
 	}

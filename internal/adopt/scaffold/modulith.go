@@ -28,6 +28,7 @@ func (t *table) fillModulith() {
 	t.rule.Value = "{SERIALIZED_EVENT}"
 	t.guessKey()
 	t.header("id", t.id())
+	t.repeatRowID()
 	t.assume(aboutTopic, topicPerType)
 	if t.hasExternalizer() {
 		listener := "LISTENER_ID|replace:/.*" + externalizer + ".*/externalizer/"

@@ -28,9 +28,11 @@ const unlikeAny = "{"
 func (p *Proposal) YAML() ([]byte, error) {
 	defaults := config.Default()
 	defaults.Checkpoint.Topic = strings.ReplaceAll(defaults.Checkpoint.Topic, "{name}", p.Config.Name)
-	defaults.Name, defaults.Kafka.Compression = "", "" // always shown
+	defaults.Name = "" // always shown
 	defaults.Tables = make([]config.Table, len(p.Config.Tables))
-	for i := range defaults.Tables { // these have defaults, so an empty one must be written
+	for i := range defaults.Tables {
+		defaults.Tables[i].Preset = config.PresetOutbox
+		// These have defaults, so an empty one must be written.
 		defaults.Tables[i].CloudEvents = config.CloudEvents{Subject: unlikeAny, DataContentType: unlikeAny}
 	}
 	var doc, usual yaml.Node

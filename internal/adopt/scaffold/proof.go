@@ -87,6 +87,11 @@ func (p *Proposal) Guess(index int) config.Table {
 		}
 	}
 	rule.Headers = slices.Concat(headers, rule.Headers)
+	isNamed := func(h config.Header) bool { return strings.EqualFold(h.Name, router.HeadersColumn) }
+	if c := t.find(router.HeadersColumn); c != nil && t.presetSpreads(c) && !slices.ContainsFunc(rule.Headers, isNamed) {
+		rule.Headers = append(rule.Headers, config.Header{Name: "*", Value: "{" + readable(c) + "}"})
+	}
+	rule.Topic = cmp.Or(rule.Topic, "outbox.event.{"+cmp.Or(rule.Columns["aggregate_type"], "aggregate_type")+"|topic}")
 	rule.Key, rule.Value = template("aggregate_id"), template("payload")
 	rule.Preset, rule.Columns = config.PresetNone, nil
 	return rule

@@ -9,44 +9,12 @@ import (
 	"outbox-relay/internal/mysql/sqlname"
 )
 
-// ForTrial adds the settings of a plain init, except those that the user has chosen.
-func (p *Proposal) ForTrial(chosen func(key string) bool) {
-	p.chooseCompression(chosen)
-
-	if topics := &p.Config.Kafka.CreateTopics; !chosen("kafka.create_topics.enabled") && !topics.ByBroker {
-		topics.Enabled = true
-		if !chosen("kafka.create_topics.replication_factor") {
-			topics.ReplicationFactor = -1
-		}
-		p.note("kafka.create_topics", "Creates any topic that a row names, even a misspelled one.")
-		p.note("kafka.create_topics",
-			"In production, create the topics yourself and remove this. -1 is the broker's default.")
-	}
-
-	if !chosen("audit.enabled") {
-		p.Config.Audit.Enabled = true
-		p.note("audit", "Reads new rows back from Kafka, and names missing ones. It needs Read on the topics.")
-	}
-}
-
-// chooseCompression turns compression off unless the user has chosen a codec. A file without the key gets LZ4, which
-// several common Kafka clients cannot read. A trial would not reveal that, because small batches are never compressed.
-func (p *Proposal) chooseCompression(chosen func(key string) bool) {
-	const key = "kafka.compression"
-	if !chosen(key) {
-		p.Config.Kafka.Compression = "none"
-		p.note(key,
-			"lz4 saves bandwidth and disk, but KafkaJS, kafka-python and aiokafka need an extra package to read it.")
-	}
-}
-
 var notePath = strings.NewReplacer("[", ".", "]", "")
 
 // ForProduction adds the recommended settings, except those that the user has chosen. What it cannot know becomes a
 // comment. Call it last.
 func (p *Proposal) ForProduction(chosen func(key string) bool, hasSender bool) {
 	p.requireRowImage()
-	p.chooseCompression(chosen)
 
 	deletes := !p.Config.Source.Polls() && p.prepareCleanup(hasSender)
 	for _, s := range production.Lacking(&p.Config) {

@@ -1,7 +1,6 @@
 package scaffold
 
 import (
-	"cmp"
 	"slices"
 	"strings"
 	"testing"
@@ -53,36 +52,26 @@ func TestTheUsersSettingsStand(t *testing.T) {
 	p := propose(t, config.ModeBinlog, "", newTable("a.outbox", statusOutbox))
 	c := &p.Config
 	c.Checkpoint.Store, c.Source.Addresses = config.StoreFile, []string{"a:1", "b:1"}
-	own := chosen("audit.enabled", "kafka.create_topics.enabled", "checkpoint.store", "source.read_from")
-	p.ForTrial(own)
-	p.ForProduction(own, false)
-	if c.Audit.Enabled || c.Kafka.CreateTopics.Enabled || c.Checkpoint.Store != config.StoreFile ||
-		c.Source.ReadFrom != "" {
+	p.ForProduction(chosen("checkpoint.store", "source.read_from"), false)
+	if c.Checkpoint.Store != config.StoreFile || c.Source.ReadFrom != "" {
 		t.Errorf("%+v", c)
-	}
-
-	c.Kafka.CreateTopics.ReplicationFactor = 2
-	p.ForTrial(chosen("kafka.create_topics.replication_factor"))
-	if topics := c.Kafka.CreateTopics; !topics.Enabled || topics.ReplicationFactor != 2 {
-		t.Errorf("%+v", topics)
 	}
 }
 
-func TestEveryClientCanReadWhatInitSetsUp(t *testing.T) {
-	for name, purpose := range map[string]func(*Proposal, func(string) bool){
-		"trial":      (*Proposal).ForTrial,
-		"production": func(p *Proposal, own func(string) bool) { p.ForProduction(own, false) },
-	} {
-		// The user's lz4 is written although it is the default, so that check can tell that it was a choice.
-		for _, own := range []string{"", "lz4", "zstd"} {
-			p := propose(t, config.ModeBinlog, "", newTable("a.outbox", statusOutbox))
-			p.Config.Kafka.Compression = cmp.Or(own, config.Default().Kafka.Compression)
-			purpose(p, func(key string) bool { return key == "kafka.compression" && own != "" })
+func TestTheFileRepeatsNoDefault(t *testing.T) {
+	for _, forProduction := range []bool{false, true} {
+		p := propose(t, config.ModeBinlog, "", newTable("a.outbox", "id serial, aggregate_type text, aggregate_id text, "+
+			"event_type text, payload json, headers json, idempotency_key text"))
+		defaults := config.Default()
+		p.Config.Kafka, p.Config.Audit = defaults.Kafka, defaults.Audit
+		if forProduction {
+			p.ForProduction(chosen(), false)
+		}
 
-			file, _ := p.YAML()
-			written := strings.Contains(string(file), "  compression: "+cmp.Or(own, "none")+"\n")
-			if explained := strings.Contains(string(file), "KafkaJS"); !written || explained != (own == "") {
-				t.Errorf("%s with the user's codec %q:\n%s", name, own, file)
+		file, _ := p.YAML()
+		for _, key := range []string{"compression", "audit", "create_topics", "headers", "{aggregate", "preset", "token_file"} {
+			if strings.Contains(string(file), key) {
+				t.Errorf("the file mentions %s:\n%s", key, file)
 			}
 		}
 	}

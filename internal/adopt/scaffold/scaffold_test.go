@@ -46,7 +46,7 @@ func TestRulesAreGuessedFromColumnsAndSamples(t *testing.T) {
 	}{
 		"the preset under other names": {
 			of("id serial, aggregateType char, aggregateId int, eventType char, payload json"),
-			"outbox outbox.event.{aggregateType|topic}", "",
+			"outbox", "",
 		},
 		"a topic and a key": {of(plain + ", topic char, msg_key char"), "none {topic|topic} {msg_key} {payload}", ""},
 		"no key":            {of(plain), "none {@table|topic} {id} {payload}", ""},

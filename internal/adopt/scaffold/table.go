@@ -14,6 +14,7 @@ import (
 	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/table/naming"
+	"outbox-relay/router"
 )
 
 // table is what is known of one table, and the rule that is being built for it.
@@ -156,5 +157,12 @@ func (t *table) spreadHeaders() {
 			return
 		}
 	}
-	t.header("*", c)
+	if !t.presetSpreads(c) {
+		t.header("*", c)
+	}
+}
+
+// presetSpreads reports whether the rule's preset publishes the members of a column without being asked to.
+func (t *table) presetSpreads(c *event.Column) bool {
+	return t.rule.Preset == config.PresetOutbox && len(t.proved) == 0 && router.IsHeadersColumn(c)
 }

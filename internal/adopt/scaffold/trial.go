@@ -42,7 +42,7 @@ func (t *table) unused() []*event.Column {
 		_, _, err := t.bind(slices.DeleteFunc(slices.Clone(t.columns), same))
 		hasPreset := t.rule.Preset == config.PresetOutbox && len(t.proved) == 0
 		optionalHeader := hasPreset && strings.EqualFold(c.Name, "idempotency_key")
-		return err == nil && !optionalHeader
+		return err == nil && !optionalHeader && !t.presetSpreads(c)
 	})
 }
 

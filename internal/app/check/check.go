@@ -54,7 +54,7 @@ func Run(ctx context.Context, cfg *config.Config, f setup.RunOptions) (*prefligh
 			checkDeleting(ctx, cfg, stored), checkTopicsOutlast(ctx, cfg, report.Items))
 		report.Items = withReview(ctx, report.Items, cfg, f, stored)
 		report.Items = withRowTopics(report.Items, sampleRowTopics(ctx, cfg, stored), stored)
-		report.Items = slices.Concat(report.Items, UnusedHeaders(ctx, cfg), checkEventIDs(ctx, cfg),
+		report.Items = slices.Concat(report.Items,
 			checkAddedTables(ctx, cfg, f, stored), checkFirstSnapshot(ctx, cfg, stored),
 			checkRuleEdits(ctx, cfg, stored, passed(checks.Kafka, checks.Brokers)))
 		if cfg.Source.Polls() {
@@ -63,7 +63,7 @@ func Run(ctx context.Context, cfg *config.Config, f setup.RunOptions) (*prefligh
 			}
 		}
 	}
-	report.Items = slices.Concat(withStartWarning(report.Items, cfg), checkCompression(cfg),
+	report.Items = slices.Concat(withStartWarning(report.Items, cfg),
 		checkBacklog(ctx, cfg), checkTracing(ctx, cfg), checkAudit(ctx, cfg, report.Items))
 	report.Items = append(report.Items, checkCertificates(setup.Certificates(cfg, nil), time.Now())...)
 	failOnce(report.Items, cfg)

@@ -46,9 +46,6 @@ func Propose(
 		return Proposed{}, err
 	}
 	chosen := production.ReadWritten(base).Has
-	if !forProduction {
-		p.ForTrial(chosen)
-	}
 	choosesStart := !p.Config.Source.Polls() && p.Config.Source.Start == "" && !p.AwaitsServer
 	if choosesStart {
 		p.StartAt(presentPosition(ctx, &p.Config))

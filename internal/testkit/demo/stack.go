@@ -19,11 +19,8 @@ name: shop
 source: {address: %q, user: outbox_relay, password: playground, start: snapshot}
 tables:
   - table: shop.outbox_events
-    topic: "outbox.event.{aggregate_type|topic}"
-    headers: [{name: "*", value: "{headers}"}]
 kafka:
   brokers: [%q]
-  compression: none   # lz4 saves space, but some Kafka clients need an extra package for it
   create_topics: {enabled: true, partitions: 3, replication_factor: 1}
 poison: {policy: dead_letter, topic: outbox.dead-letter}
 checkpoint: {path: %q}

@@ -206,6 +206,7 @@ var rules = []rule{
 	{name: "internal/readback/prefilter", imports: []string{"internal/support/spool"}},
 	{name: "internal/support/extsort", imports: []string{"internal/support/spool"}},
 	{name: "internal/support/certexpiry"},
+	{name: "internal/support/controltoken"},
 	{name: "internal/support/textfile"},
 	{name: "internal/support/timearg", pure: true},
 	{name: "internal/support/timetext", pure: true},
@@ -291,6 +292,7 @@ var utilities = []string{
 	"internal/support/tracetext", "internal/support/spelling", "internal/support/stable",
 	"internal/problem/loss", "internal/support/async", "internal/table/rowid", "internal/table/trouble",
 	"internal/kafka/admin", "internal/cleanup", "internal/table/naming", "internal/kafka/recordsize",
+	"internal/support/controltoken",
 }
 
 // groundFloor are packages that import nothing else of the project, not even the utilities, whatever their rules say.

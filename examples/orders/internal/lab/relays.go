@@ -17,20 +17,16 @@ const (
 source: {address: %q, user: relay, password: relay, start: %q}
 tables:
   - table: shop_order.outbox_events
-    headers: [{name: "*", value: "{headers}"}]
   - table: shop_inventory.outbox_events
-    headers: [{name: "*", value: "{headers}"}]
   - table: shop_payment.outbox_events
-    headers: [{name: "*", value: "{headers}"}]
     after_publish: {action: mark, retention: 7d}
 `
 	pollConfig = `name: shipping
 source: {address: %q, user: relay, password: relay, mode: poll, poll: {interval: 50ms}}
 tables:
   - table: shop_shipping.outbox_events
-    headers: [{name: "*", value: "{headers}"}]
 `
-	sharedConfig = `kafka: {brokers: [%q], compression: none}
+	sharedConfig = `kafka: {brokers: [%q]}
 checkpoint: {path: %q}
 http: {address: "127.0.0.1:0"}
 tracing: {endpoint: %q}
