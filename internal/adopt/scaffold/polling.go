@@ -11,11 +11,8 @@ import (
 	"outbox-relay/internal/table/outbox"
 )
 
-const (
-	delayNames = "available_at scheduled_at deliver_at " + watermillDelay
-	// unusedColumn as the name of a column leaves the usual one alone.
-	unusedColumn = "none"
-)
+// unusedColumn as the name of a column leaves the usual one alone.
+const unusedColumn = "none"
 
 // choosePolling decides the order of the rows, and how published rows are told from the others.
 func (t *table) choosePolling() {
@@ -26,6 +23,7 @@ func (t *table) choosePolling() {
 	}
 	if c := t.find(delayNames); isTime(c) || c != nil && c.Type == event.ColumnLong {
 		t.rule.Poll.AvailableAt = c.Name
+		t.chooseZone(c)
 	} else if c != nil {
 		t.rule.Poll.AvailableAt = unusedColumn
 		t.ask("rows would be published before their %s, which is no DATETIME, TIMESTAMP or INT of Unix seconds", c.Name)

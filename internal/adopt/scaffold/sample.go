@@ -59,6 +59,9 @@ func (t *table) sample(ctx context.Context, c *mysqlconn.Conn) error {
 	if err != nil {
 		return err
 	}
+	if err := t.sampleClocks(ctx, c); err != nil {
+		return err
+	}
 	return t.findUnrelated(ctx, c)
 }
 
@@ -131,7 +134,7 @@ func (t *table) sameDefinition(other *table) bool {
 }
 
 func (t *table) copySamples(from *table) {
-	t.emptyPartitionKey, t.unrelated = from.emptyPartitionKey, from.unrelated
+	t.emptyPartitionKey, t.unrelated, t.clocks = from.emptyPartitionKey, from.unrelated, from.clocks
 	for c, values := range from.samples {
 		t.samples[t.column(c.Name)] = values
 	}

@@ -27,6 +27,7 @@ type table struct {
 	autoIncrement     string // the name of that column, if there is one
 	omittable         []int  // the columns that the binlog may lack
 	emptyPartitionKey bool   // a sampled row has an empty text in the column partition_key
+	clocks            clocks // the zero value unless a DATETIME delays the rows
 
 	rule     config.Table
 	routes   Routes

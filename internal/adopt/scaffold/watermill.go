@@ -9,23 +9,6 @@ import (
 	"outbox-relay/internal/table/naming"
 )
 
-// watermillDelay is the column in which Watermill's delayed publisher stores when a message is due.
-const watermillDelay = "delayed_until"
-
-// askAboutDelays asks for the mode of a table with delayed messages, which binlog mode would publish at their commit.
-// Many tables have a column such as available_at without using it, so the other delay columns get only a comment.
-func (p *Proposal) askAboutDelays(t *table) {
-	if t.find(watermillDelay) == nil || p.Config.Source.Mode != "" {
-		return
-	}
-
-	p.question(t.step("its messages are due at %s, but in binlog mode the relay publishes each row as soon as it is "+
-		"committed. Poll mode waits until a row is due, and then marks it as sent. The mode applies to all tables of a "+
-		"relay, so run init separately for the tables without delays", watermillDelay),
-		Answer{"the messages must wait until they are due", "--set", "source.mode=" + config.ModePoll},
-		Answer{"they may be published at once", "--set", "source.mode=" + config.ModeBinlog})
-}
-
 func (t *table) fillWatermill() {
 	t.rule.NullKey = config.PolicyAllow
 	if !t.feedsForwarder() {

@@ -15,6 +15,7 @@ func TestDelayedMessagesAreNotPublishedEarlyWithoutAsking(t *testing.T) {
 		availableAt, action string
 	}{
 		"no mode":               {columns: delayed, asks: true},
+		"another delay column":  {columns: ordinary + ", available_at time?", asks: true},
 		"no delays":             {columns: ordinary},
 		"the user wants binlog": {mode: config.ModeBinlog, columns: delayed},
 		"the user wants polling": {

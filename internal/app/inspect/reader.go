@@ -121,6 +121,7 @@ func outboxTable(cfg *config.Config, name binlog.TableName, foldCase bool) outbo
 	t.Policy, _ = setup.MarkRules(cfg).PolicyOf(name, foldCase)
 	t.TimestampZone, _ = time.LoadLocation(timed.TimeZone) // it was validated
 	if cfg.Source.Polls() {
+		t.Policy.AvailableAt = cmp.Or(rule.Poll.AvailableAt, "available_at")
 		t.ClaimedStatus = cmp.Or(rule.Poll.Processing, "PROCESSING")
 		t.ClaimColumns = []string{cmp.Or(rule.Poll.LockedBy, "locked_by"), cmp.Or(rule.Poll.LockedUntil, "locked_until")}
 	}

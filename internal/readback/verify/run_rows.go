@@ -3,6 +3,7 @@ package verify
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"hash/maphash"
 	"time"
 
@@ -105,7 +106,11 @@ func (r *run) rowAdder(ctx context.Context) func(*outboxread.Row) error {
 		// In poll mode, a pending row is in flight. Warn if the relay is going to halt at the row, or seems to be stuck.
 		if e.state.has(awaitsPolling) && !e.routing.has(matchesNoRule) {
 			r.caveats.warnIfRelayHalts(&set)
-			if row.Micros > 0 && time.Since(time.UnixMicro(row.Micros)) > time.Minute {
+			waits, err := r.explainSchedule(ctx, row, e)
+			if err != nil {
+				return err
+			}
+			if !waits && row.Micros > 0 && time.Since(time.UnixMicro(row.Micros)) > time.Minute {
 				r.caveats.addNote(`rows have been pending for more than a minute; unless they are delayed on purpose, ` +
 					`see "outbox-relay status"`)
 			}
@@ -134,6 +139,24 @@ func (r *run) rowAdder(ctx context.Context) func(*outboxread.Row) error {
 		}
 		return r.store.addRow(ctx, e, combineHashes(uint64(number), pairBy))
 	}
+}
+
+// explainSchedule lets a trace say until when a pending row waits, and reports whether the row is not due yet.
+func (r *run) explainSchedule(ctx context.Context, row *outboxread.Row, e *entry) (waits bool, err error) {
+	if !r.isTrace() || e.routing.has(isPoison) {
+		return false, nil
+	}
+	s, err := r.Rows.ScheduleOf(ctx, row)
+	due := s.Due.Format("2006-01-02 15:04:05 UTC")
+
+	switch waits = s.Due.After(time.Now()); {
+	case waits:
+		e.detail = fmt.Sprintf("the row waits until %s, because its %s is %s", due, s.Column, s.Text)
+	case s.MayStillWait:
+		r.caveats.addNote(`the row was due at %s; if "outbox-relay status" reports another time zone, `+
+			`the row waits until %s in that zone`, due, s.Text)
+	}
+	return waits, err
 }
 
 // setDestination completes an expected record with its topic and partition, and with the hashes that tie a record to

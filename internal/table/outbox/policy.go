@@ -40,8 +40,9 @@ type Policy struct {
 	RetentionRate    int           // most rows that retention deletes per second; 0 for no limit
 	ArchiveRetention time.Duration // 0 keeps archived rows for ever
 
-	CreatedAt string         // poll.created_at
-	Zone      *time.Location // of DATETIME values; nil for the server's
+	CreatedAt   string         // poll.created_at
+	AvailableAt string         // the column that delays rows in poll mode, for readers that explain why a row waits
+	Zone        *time.Location // of DATETIME values; nil for the server's
 }
 
 // Columns name the columns that record a row's outcome.

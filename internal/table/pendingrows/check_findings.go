@@ -186,14 +186,7 @@ func (l *layout) zoneFinding(ctx context.Context, c *conn) (*checks.Result, erro
 		smallestAge = publishedAge
 	}
 
-	zone := "the server's time zone"
-	if l.Policy.Zone != nil {
-		zone = l.Policy.Zone.String()
-	}
-	what := fmt.Sprintf("DATETIME values are read and written in %s (UTC%s)",
-		zone, time.Now().In(time.FixedZone("", int(offset.Seconds()))).Format("-07:00"))
-	f := l.newFinding(checks.Warning, reasonZone, what,
-		"set poll.time_zone to the zone in which the application writes them")
+	f := l.newFinding(checks.Warning, reasonZone, "DATETIME values are read and written in "+l.zoneName(offset), setZone)
 
 	// For example, the application writes in UTC+2 and the relay assumes UTC. A new row then has an age of -2 hours.
 	switch stamped := l.stampedInUTC(); {

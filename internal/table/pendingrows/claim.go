@@ -85,7 +85,7 @@ func (p *Poller) lockAndLease(ctx context.Context, t *table, ids []rowscan.RowID
 	// The scan took no locks, so its conditions are tested again. The rows are found by primary key under READ COMMITTED,
 	// which takes no gap locks and so does not block the application's inserts.
 	q := rowscan.Query{
-		Conditions: []string{l.unpublishedSQL(), fmt.Sprintf("%s = %c", l.availabilitySQL(p.token), due)},
+		Conditions: []string{l.unpublishedSQL(), fmt.Sprintf("%s = %c", l.availabilitySQL(p.token, t.zone.behind), due)},
 		Lock:       "FOR UPDATE",
 	}
 	if c.skipLocked {

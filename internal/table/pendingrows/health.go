@@ -89,7 +89,7 @@ func (h *health) recordPoll(tables []*table, troubles []problem.Problem, serverW
 		}
 		heldBack += t.heldBack
 		s.Stale = cmp.Or(s.Stale, t.blockedReason())
-		for _, warning := range [...]*problem.Problem{t.unknownRows, t.indexProblem} {
+		for _, warning := range [...]*problem.Problem{t.wrongZone, t.unknownRows, t.indexProblem} {
 			if warning != nil && len(s.Problems) < maxWarnings {
 				s.Problems = append(s.Problems, *warning)
 			}

@@ -34,6 +34,7 @@ type layout struct {
 
 	availableAt, createdAt, lockedBy, lockedUntil *event.Column // nil if the table has no such column
 	misfit                                        error         // why the settings do not fit the columns, or nil
+	witness                                       *event.Column // see zoneWitness
 
 	processing string // the status of a claimed row; empty if the table has none
 	filter     filter
@@ -76,6 +77,7 @@ func (o *Options) describe(ctx context.Context, c *conn, name binlog.TableName) 
 
 	l.byID.Layout().FoldCase = c.FoldCase
 	l.findColumns()
+	l.witness = l.zoneWitness()
 	l.filter = newFilter(l.settings, l.byID.Layout().Columns)
 	l.index = l.findIndex()
 	if err := o.leaveOutSent(ctx, c, l); err != nil {

@@ -422,11 +422,11 @@ func (p *Poller) scan(ctx context.Context, t *table) error {
 
 	s := &scanner{
 		conn: p.conn, table: t, keys: p.keys, stillDraining: stillDraining,
-		availabilitySQL: t.layout.availabilitySQL(p.token), wantRows: max(p.scanRows/len(p.tables), 100),
+		wantRows:   max(p.scanRows/len(p.tables), 100),
 		listsAhead: !t.layout.index.inOrder && !p.opts.ReadOnly, tempDir: p.opts.TempDir,
 	}
 	s.aside, s.disowned = p.asideClaims(t)
-	result, err := s.run(ctx)
+	result, err := p.runInZone(ctx, s)
 	if err != nil {
 		return err
 	}
@@ -437,6 +437,32 @@ func (p *Poller) scan(ctx context.Context, t *table) error {
 	t.startQueue(result, p.opts.Interval)
 	p.health.polls.Inc()
 	return nil
+}
+
+// runInZone runs a scan, and repeats it if its rows have shown that the table's clock must change; see zone.go.
+func (p *Poller) runInZone(ctx context.Context, s *scanner) (result scanResult, err error) {
+	t, l := s.table, s.table.layout
+	for again := true; again; {
+		s.availabilitySQL = l.availabilitySQL(p.token, t.zone.behind)
+		if s.times.clock, err = l.readClock(ctx, p.conn); err != nil {
+			return result, err
+		}
+		if result, err = s.run(ctx); err != nil {
+			return result, err
+		}
+		again = t.zone.observe(result.times, !result.hasMore)
+	}
+
+	warned := t.wrongZone != nil
+	t.wrongZone = nil
+	if contradiction := t.zone.contradiction(result.times); contradiction != "" {
+		t.wrongZone = new(l.zoneProblem(result.times.clock, contradiction))
+		if !warned {
+			p.opts.Logger.Warn("a polled table has rows from another time zone", "reason", t.wrongZone.What,
+				"see", "outbox-relay status")
+		}
+	}
+	return result, nil
 }
 
 // CaughtUp returns a time such that every row that was due by then has been claimed. It also reports whether each table

@@ -39,6 +39,7 @@ type scanResult struct {
 	blocker        rowscan.RowID   // the first row that another worker has taken, or that could not be read
 	tooManyBlocked bool            // the scan ended early, because it had no memory for more blocked keys
 	awaitsDisowned bool            // some rows wait for disowned claims; see writer.disownAside
+	times          sighting        // of the rows that were listed; see zone.go
 
 	stillDraining map[recordKey]bool // the keys that wait for their rows in flight; see writer.republish
 	stalledRows   map[string]int     // the number of due rows of each stalled topic
@@ -122,7 +123,7 @@ func (s *scanner) reset() {
 	s.table.ahead.discard()
 	s.scanResult = scanResult{
 		started: time.Now(), lastSortKey: slices.Clone(s.table.printedUpTo), hasMore: true,
-		stillDraining: s.stillDraining, stalledRows: map[string]int{},
+		stillDraining: s.stillDraining, stalledRows: map[string]int{}, times: sighting{clock: s.times.clock},
 	}
 	s.blocked = map[recordKey]struct{}{}
 	s.stalledSamples = map[recordKey]rowscan.RowID{}
@@ -216,8 +217,12 @@ func (s *scanner) selectPage(ctx context.Context) (rows []scannedRow, err error)
 		return nil, err
 	}
 
-	// Each result row begins with its sort key. If that is not the primary key, the primary key follows it.
+	// Each result row begins with its sort key. If that is not the primary key, the primary key follows it. The row
+	// ends with the two values of witnessSQL, if the table has a witness, and with its availability.
 	values, idAt := []string{s.availabilitySQL}, 0
+	if l.witness != nil {
+		values = append(l.witnessSQL(), values...)
+	}
 	if l.ordered != l.byID {
 		values, idAt = append(l.byID.KeyExpressions(), values...), len(l.ordered.KeyNames())
 	}
@@ -246,6 +251,9 @@ func (s *scanner) selectPage(ctx context.Context) (rows []scannedRow, err error)
 		}
 
 		row := scannedRow{id: id, availability: availability(values[len(values)-1][0])}
+		if l.witness != nil {
+			s.times.addRow(l, values[len(values)-3:], row.availability == delayed)
+		}
 		// A plain SELECT cannot see row locks, so the scan relies on what the last claims found.
 		if t.contended[id] {
 			row.availability = takenElsewhere

@@ -55,11 +55,11 @@ func (l *layout) ageSQL(c *event.Column) string {
 	return fmt.Sprintf("TIMESTAMPDIFF(MICROSECOND, %s, %s) / 1e6", quoted(c), l.Now(c))
 }
 
-// availabilitySQL returns an expression for a row's availability.
-func (l *layout) availabilitySQL(own token) string {
+// availabilitySQL returns an expression for a row's availability. behind is as in zoneWatch.
+func (l *layout) availabilitySQL(own token, behind time.Duration) string {
 	out := string(due)
 	if c := l.availableAt; c != nil {
-		out = fmt.Sprintf("IF(%s > %s, %c, %s)", quoted(c), l.nowSQL(c, 0), delayed, out)
+		out = fmt.Sprintf("IF(%s > %s, %c, %s)", quoted(c), l.nowSQL(c, -behind), delayed, out)
 	}
 	if c := l.lockedUntil; c != nil {
 		leased := fmt.Sprintf("%s IS NOT NULL AND %[1]s > %s", quoted(c), l.nowSQL(c, 0))

@@ -44,6 +44,8 @@ type table struct {
 	rival            rival            // as of rivalsCheckedAt
 	unknownRows      *problem.Problem // the warning about rows in an unknown state, or nil
 	nextUnknownCheck time.Time        // when to search for such rows again
+	zone             zoneWatch
+	wrongZone        *problem.Problem // the warning that the rows contradict the assumed time zone, or nil
 
 	claimed        map[rowscan.RowID]*Claim // the rows that scans skip; see Claim.forgotten
 	contended      map[rowscan.RowID]bool   // the rows that claims could not obtain; see shortenQueue
@@ -105,6 +107,9 @@ func (t *table) open(ctx context.Context, o *Options, c *conn, rules *router.Rou
 		}
 	}
 
+	if l.witness == nil {
+		t.zone = zoneWatch{}
+	}
 	l.irrelevant = l.irrelevantColumns(t.binding)
 	t.layout, t.described = l, l.Described
 	t.discardQueue()

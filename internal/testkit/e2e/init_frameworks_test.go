@@ -151,7 +151,8 @@ func (s *layoutSite) wantInitWorks(t *testing.T) {
 	for _, l := range outboxLayouts {
 		want = append(want, l.want)
 	}
-	config := s.run(t, 0, "init", s.Database()+".%", "--mysql", s.url, "--set=source.start="+s.start)
+	config := s.run(t, 0, "init", s.Database()+".%", "--mysql", s.url, "--set=source.start="+s.start,
+		"--set=source.mode=binlog") // Symfony's table can delay rows, so init would ask for the mode
 	t.Log(config)
 	s.wantRecords(t, config, strings.Join(want, "; "))
 }
