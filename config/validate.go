@@ -97,7 +97,9 @@ func (c *collector) kafka(k *Kafka) {
 	c.duration("kafka.linger", k.Linger, 0, time.Minute)
 	c.duration("kafka.transaction_timeout", k.TransactionTimeout, time.Second, 15*time.Minute)
 	c.countOrDefault("kafka.create_topics.partitions", int(k.CreateTopics.Partitions))
-	c.countOrDefault("kafka.create_topics.replication_factor", int(k.CreateTopics.ReplicationFactor))
+	if replicas := k.CreateTopics.ReplicationFactor; replicas != 0 { // 0 leaves the number to the relay
+		c.countOrDefault("kafka.create_topics.replication_factor", int(replicas))
+	}
 	if k.MaxRequestSize != 0 {
 		c.size("kafka.max_request_size", k.MaxRequestSize, 64*KiB, 100*MiB)
 	}

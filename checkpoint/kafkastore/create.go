@@ -10,21 +10,18 @@ import (
 	"github.com/IBM/sarama"
 
 	"outbox-relay/internal/kafka/admin"
+	"outbox-relay/internal/kafka/newtopic"
 	"outbox-relay/internal/problem"
 )
 
 const segmentBytes = 16 << 20
 
-// Configs returns the preferred settings of a new topic with the given replication factor, 0 if unknown. Only closed
-// segments are compacted and each save leaves a transaction marker, so small segments and a short retention of markers
-// keep the topic quick to read.
-func Configs(replicas int) map[string]string {
+// preferredConfigs returns the settings of a new topic. Only closed segments are compacted and each save leaves a
+// transaction marker, so small segments and a short retention of markers keep the topic quick to read.
+func preferredConfigs() map[string]string {
 	c := minimalConfigs()
 	c["segment.bytes"] = strconv.Itoa(segmentBytes)
 	c["delete.retention.ms"] = strconv.FormatInt((10 * time.Minute).Milliseconds(), 10)
-	if replicas >= 3 {
-		c["min.insync.replicas"] = strconv.Itoa(replicas/2 + 1)
-	}
 	return c
 }
 
@@ -61,19 +58,16 @@ func (c *cluster) ensure(ctx context.Context) (l leader, err error) {
 	return l, c.requireCompaction(ctx, l)
 }
 
-// create creates the topic, unless it exists. It validates first, to learn the default replication factor. Managed
-// services restrict topic settings, so after a refusal it requests compaction alone.
+// create creates the topic, unless it exists. Managed services restrict topic settings, so after a refusal it requests
+// compaction alone.
 func (c *cluster) create(ctx context.Context, validateOnly bool) error {
-	replicas, err := c.requestTopic(ctx, Configs(0), true)
-	if err == nil && !validateOnly {
-		_, err = c.requestTopic(ctx, Configs(replicas), false)
-	}
+	err := c.requestTopic(ctx, newtopic.Automatic, preferredConfigs(), validateOnly)
 	if err != nil && !transient(err) && !errors.Is(err, sarama.ErrTopicAlreadyExists) {
-		replicas, err = c.requestTopic(ctx, minimalConfigs(), validateOnly)
+		err = c.requestTopic(ctx, newtopic.Automatic, minimalConfigs(), validateOnly)
 	}
 	switch {
 	case err == nil && !validateOnly:
-		c.o.Logger.Info("checkpoint topic created", "topic", c.o.Topic, "replicas", replicas)
+		c.o.Logger.Info("checkpoint topic created", "topic", c.o.Topic)
 	case err == nil, errors.Is(err, sarama.ErrTopicAlreadyExists):
 	case errors.Is(err, sarama.ErrTopicAuthorizationFailed), errors.Is(err, sarama.ErrClusterAuthorizationFailed):
 		return unfit("the topic does not exist, and the user may not create it",
@@ -98,28 +92,30 @@ func refusesTopic(err error) bool {
 	return false
 }
 
-// requestTopic sends CreateTopics to the controller and returns the replication factor, 0 if unknown. In KRaft mode
-// the metadata names a broker that forwards the request.
-func (c *cluster) requestTopic(ctx context.Context, configs map[string]string, validateOnly bool) (int, error) {
-	detail := &sarama.TopicDetail{NumPartitions: Partitions, ReplicationFactor: -1, ConfigEntries: map[string]*string{}}
+// requestTopic sends CreateTopics to the controller. In KRaft mode the metadata names a broker that forwards the
+// request.
+func (c *cluster) requestTopic(
+	ctx context.Context, replicas int16, configs map[string]string, validateOnly bool,
+) error {
+	detail := &sarama.TopicDetail{
+		NumPartitions: Partitions, ReplicationFactor: replicas, ConfigEntries: map[string]*string{},
+	}
 	for key, value := range configs {
 		detail.ConfigEntries[key] = &value
 	}
 	topics := map[string]*sarama.TopicDetail{c.o.Topic: detail}
 	req := sarama.NewCreateTopicsRequest(c.o.Conn.Version, topics, readTimeout/2, validateOnly)
-	var resp *sarama.CreateTopicsResponse
-	err := c.at(ctx, c.controller, func(b *sarama.Broker) (err error) { resp, err = b.CreateTopics(req); return err })
+
+	var results map[string]*sarama.TopicError
+	err := c.at(ctx, c.controller, func(b *sarama.Broker) (err error) {
+		results, err = newtopic.Create(b, c.o.Conn.Version, req)
+		return err
+	})
 	if err != nil {
-		return 0, err
+		return err
 	}
-	switch e := resp.TopicErrors[c.o.Topic]; {
-	case e == nil:
-		return 0, sarama.ErrIncompleteResponse
-	case e.Err != sarama.ErrNoError:
-		return 0, e
+	if e := results[c.o.Topic]; e.Err != sarama.ErrNoError {
+		return e
 	}
-	if r := resp.TopicResults[c.o.Topic]; r != nil {
-		return int(r.ReplicationFactor), nil
-	}
-	return 0, nil
+	return nil
 }

@@ -97,7 +97,8 @@ func (c *cluster) find(ctx context.Context) (l leader, err error) {
 // confirmMissing asks the controller to validate, not perform, the topic's creation, and returns errMissing if it
 // would succeed. If creation is not allowed, every broker must agree that the topic is missing.
 func (c *cluster) confirmMissing(ctx context.Context) error {
-	switch _, err := c.requestTopic(ctx, minimalConfigs(), true); {
+	const defaultReplicas = -1 // any number that the cluster accepts will do
+	switch err := c.requestTopic(ctx, defaultReplicas, minimalConfigs(), true); {
 	case err == nil:
 		return errMissing
 	case errors.Is(err, sarama.ErrTopicAlreadyExists):

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/IBM/sarama"
+
+	"outbox-relay/internal/kafka/newtopic"
 )
 
 // creationTime is how long a topic that the publisher creates may be missing before it stalls. A refusal stalls it at
@@ -55,9 +57,10 @@ func (c *control) createTopics(ctx context.Context, names []string) error {
 	for _, name := range names {
 		details[name] = p.opts.CreateTopics.detail()
 	}
-	var resp *sarama.CreateTopicsResponse
+	req := sarama.NewCreateTopicsRequest(p.opts.version, details, controlReadTimeout/2, false)
+	var results map[string]*sarama.TopicError
 	err := c.call(ctx, func(b *sarama.Broker) (err error) {
-		resp, err = b.CreateTopics(sarama.NewCreateTopicsRequest(p.opts.version, details, controlReadTimeout/2, false))
+		results, err = newtopic.Create(b, p.opts.version, req)
 		return err
 	})
 
@@ -73,7 +76,7 @@ func (c *control) createTopics(ctx context.Context, names []string) error {
 		return fmt.Errorf("creating topics: %w", err)
 	}
 
-	for name, e := range resp.TopicErrors {
+	for name, e := range results {
 		t := p.topics[name]
 		if t == nil {
 			continue

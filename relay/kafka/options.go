@@ -118,7 +118,7 @@ type SASL = conn.SASL
 type CreateTopics struct {
 	Enabled           bool
 	Partitions        int32             // -1 = the broker's default
-	ReplicationFactor int16             // -1 = the broker's default
+	ReplicationFactor int16             // -1 = the broker's default; 0 = three, or one per broker if there are fewer
 	Configs           map[string]string // topic configuration, such as retention.ms
 	// ByBroker asks the broker to auto-create a missing topic with its own defaults. Enabled takes precedence.
 	ByBroker bool
@@ -202,8 +202,7 @@ func (o Options) settings() (*settings, error) {
 	if s.Idle < 0 || s.MaxThrottle < 0 {
 		invalid("Idle and MaxThrottle must not be negative")
 	}
-	badCount := func(n int32) bool { return n == 0 || n < -1 }
-	if c := s.CreateTopics; c.Enabled && (badCount(c.Partitions) || badCount(int32(c.ReplicationFactor))) {
+	if c := s.CreateTopics; c.Enabled && (c.Partitions == 0 || c.Partitions < -1 || c.ReplicationFactor < -1) {
 		invalid("create topics: %d partitions, replication factor %d: each is above 0, or -1 for the broker's default",
 			c.Partitions, c.ReplicationFactor)
 	}

@@ -14,6 +14,7 @@ import (
 	"outbox-relay/checkpoint/kafkastore"
 	"outbox-relay/internal/kafka/admin"
 	"outbox-relay/internal/kafka/conn"
+	"outbox-relay/internal/kafka/newtopic"
 	"outbox-relay/internal/kafka/permission"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/checks"
@@ -385,8 +386,9 @@ func (k *cluster) missing(label, topic string) {
 	case int(c.ReplicationFactor) > k.count:
 		k.cannotCreate(Failed, label, "the topic does not exist, and")
 	default:
+		replicas := cmp.Or(int(c.ReplicationFactor), min(newtopic.Replicas, k.count))
 		k.add(OK, label, "the topic does not exist yet; the relay creates it with %s partitions, replication factor %s",
-			countOrDefault(int(c.Partitions)), countOrDefault(int(c.ReplicationFactor)))
+			countOrDefault(int(c.Partitions)), countOrDefault(replicas))
 	}
 }
 
@@ -394,8 +396,7 @@ func (k *cluster) missing(label, topic string) {
 func (k *cluster) cannotCreate(state State, label, subject string) {
 	k.add(state, label, "%s cannot be created with kafka.create_topics.replication_factor %d on %s",
 		subject, k.plan.Kafka.CreateTopics.ReplicationFactor, quote.Count(k.count, "broker")).
-		do(fmt.Sprintf("set kafka.create_topics.replication_factor to %d, or to -1 for the broker's default",
-			min(3, k.count)))
+		do("remove kafka.create_topics.replication_factor, so that topics get up to three replicas")
 }
 
 func countOrDefault(n int) string {

@@ -79,7 +79,7 @@ func TestTopicsOfTheRules(t *testing.T) {
 	expect(t, r, "kafka", "topics none-of-{event_type}", preflight.OK, "the relay creates topics")
 	o.Kafka.CreateTopics.ReplicationFactor = 3
 	expect(t, run(t, o), "kafka", "topic missing-topic", preflight.Failed,
-		"replication_factor 3 on 1 broker", "set kafka.create_topics.replication_factor to 1")
+		"replication_factor 3 on 1 broker", "remove kafka.create_topics.replication_factor")
 	o.Kafka.CreateTopics.ReplicationFactor = -1
 	expect(t, run(t, o), "kafka", "topic missing-topic", preflight.OK, "the broker's default")
 	o.Kafka.CreateTopics = kafka.CreateTopics{ByBroker: true}

@@ -46,7 +46,7 @@ var rules = []rule{
 	{name: "router/debezium", imports: []string{"binlog/*"}, pure: true},
 	{name: "checkpoint", imports: []string{"binlog/gtid"}},
 	{name: "checkpoint/kafkastore", imports: []string{
-		"checkpoint", "internal/kafka/conn", "internal/kafka/txn", "internal/kafka/kafkaread",
+		"checkpoint", "internal/kafka/conn", "internal/kafka/txn", "internal/kafka/kafkaread", "internal/kafka/newtopic",
 	}},
 	{name: "checkpoint/mysqlstore", imports: []string{
 		"binlog/gtid", "checkpoint", "internal/mysql/mysqlsession",
@@ -66,7 +66,7 @@ var rules = []rule{
 	}},
 	{name: "relay/kafka", imports: []string{
 		"router", "relay/kafka/produce", "internal/kafka/conn", "internal/kafka/txn", "internal/kafka/kafkaread",
-		"internal/kafka/stall", "internal/kafka/permission",
+		"internal/kafka/stall", "internal/kafka/permission", "internal/kafka/newtopic",
 	}},
 	{name: "relay/kafka/produce"},
 	{name: "relay/kafka/*", imports: []string{"internal/kafka/conn", "internal/kafka/txn"}},
@@ -85,6 +85,7 @@ var rules = []rule{
 		"snapshot", "binlog", "binlog/*", "router", "router/debezium", "checkpoint", "checkpoint/kafkastore", "relay/kafka",
 		"internal/mysql/servercheck", "internal/mysql/mysqlsession", "internal/mysql/binlogfile", "internal/kafka/conn",
 		"internal/mysql/mysqlconn", "internal/mysql/catalog", "internal/resume", "internal/kafka/permission",
+		"internal/kafka/newtopic",
 		"internal/table/rowtopics", "internal/table/rulehistory", "internal/table/misfit",
 	}},
 	{name: "relay/relaytest"},
@@ -216,6 +217,7 @@ var rules = []rule{
 	{name: "internal/kafka/republish", imports: []string{"router", "relay", "relay/kafka", "relay/kafkasink"}},
 	{name: "internal/kafka/recordsize", imports: []string{"router", "relay/kafka/produce"}},
 	{name: "internal/kafka/admin", pure: true},
+	{name: "internal/kafka/newtopic"},
 	{name: "internal/kafka/permission", imports: []string{"internal/kafka/conn"}},
 	{name: "internal/kafka/stall", imports: []string{"router"}, pure: true},
 	{name: "internal/kafka/hold", imports: []string{
