@@ -117,7 +117,7 @@ func RedriveGroup(cfg *config.Config) string { return deadletter.Group(cfg.Name)
 // OpenDeadLetters opens the relay's dead letters in a topic.
 func OpenDeadLetters(ctx context.Context, cfg *config.Config, topic string) (*redrive.Queue, error) {
 	return redrive.Open(ctx, redrive.Options{
-		Options: deadLetterOptions(cfg, topic), Kafka: KafkaOptions(cfg), Encoder: redriveEncoder{cfg, SchemaEncoder(cfg)},
+		Options: deadLetterOptions(cfg, topic), Kafka: KafkaOptions(cfg), Encoder: newRedriveEncoder(cfg),
 	})
 }
 

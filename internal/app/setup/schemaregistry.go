@@ -2,7 +2,6 @@ package setup
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"slices"
 	"strconv"
@@ -11,7 +10,6 @@ import (
 	"outbox-relay/internal/app/authtoken"
 	"outbox-relay/internal/kafka/schemaregistry"
 	"outbox-relay/relay"
-	"outbox-relay/router"
 )
 
 // Encoder returns a new encoder for the rules that have a schema, or nil if none has. It opens nothing.
@@ -45,33 +43,12 @@ func RegistryClient(cfg *config.Config) *schemaregistry.Client {
 func SchemaEncoder(cfg *config.Config) *schemaregistry.Encoder {
 	var rules []schemaregistry.Rule
 	for _, t := range cfg.Tables {
-		version, _ := strconv.Atoi(t.Schema.Version) // 0 for latest
-		rules = append(rules, schemaregistry.Rule{
-			Format: schemaregistry.Format(t.Schema.Format), Version: version, Message: t.Schema.Message,
-		})
+		rules = append(rules, schemaRuleOf(t))
 	}
 	return schemaregistry.NewEncoder(RegistryClient(cfg), rules)
 }
 
-// redriveEncoder frames dead letters, whose rule may have moved in the configuration since they were written.
-type redriveEncoder struct {
-	cfg     *config.Config
-	encoder *schemaregistry.Encoder
-}
-
-func (e redriveEncoder) Encode(ctx context.Context, rec *router.Record) error {
-	table, _ := router.ParseTableName(rec.Table) // a damaged name matches no rule
-	var candidates []int32
-	for i, t := range e.cfg.Tables {
-		if HasSchema(t) && (router.TableName{Schema: t.Table.Schema, Name: t.Table.Table}).Covers(table, true) {
-			candidates = append(candidates, int32(i))
-		}
-	}
-	switch {
-	case len(candidates) == 1:
-		rec.Rule = candidates[0]
-	case !slices.Contains(candidates, rec.Rule):
-		return schemaregistry.Mismatch(rec, "the rule that had this schema is no longer in the configuration", nil)
-	}
-	return e.encoder.Encode(ctx, rec)
+func schemaRuleOf(t config.Table) schemaregistry.Rule {
+	version, _ := strconv.Atoi(t.Schema.Version) // 0 for latest
+	return schemaregistry.Rule{Format: schemaregistry.Format(t.Schema.Format), Version: version, Message: t.Schema.Message}
 }

@@ -19,6 +19,7 @@ func TestSchemaRegistry(t *testing.T) {
 	t.Run("Confluent's deserializers", func(t *testing.T) { confluentReadsAllFormats(t, registry) })
 	t.Run("Debezium's preset", func(t *testing.T) { confluentReadsThePreset(t, registry) })
 	t.Run("corrections", func(t *testing.T) { correctedRowsAreFramed(t, registry) })
+	t.Run("swapped rules", func(t *testing.T) { swappedRulesKeepTheirSchemas(t, registry) })
 	t.Run("polling", func(t *testing.T) { polledRowsAreFramed(t, registry) })
 	t.Run("isolation", func(t *testing.T) { missingSchemaStopsOnlyItsTopic(t, registry) })
 	for _, exactlyOnce := range []bool{false, true} {
@@ -230,5 +231,44 @@ func redriveFramesOnce(t *testing.T, registry *sandbox.Registry, exactlyOnce boo
 	want[crc32.ChecksumIEEE([]byte("e"))%partitions] = "e=08,1 "
 	if got != want {
 		t.Errorf("key=data,headers by partition: %q, want %q", got, want)
+	}
+}
+
+// Version 1 of the subject stores n as an int, and version 2 as a double.
+func swappedRulesKeepTheirSchemas(t *testing.T, registry *sandbox.Registry) {
+	t.Parallel()
+	k := sandbox.SharedKafka(t)
+	topic, dead := k.NewTopic(t, 1, nil), k.NewTopic(t, 1, nil)
+	registry.Register(t, topic+"-value", "AVRO", avroRecord(`"int"`))
+	registry.Register(t, topic+"-value", "AVRO", avroRecord(`"double"`))
+	const first, second = `when: {pk: [a]}, schema: {format: avro, version: "1"}`,
+		`when: {pk: [b]}, schema: {format: avro, version: "2"}`
+	common := `, headers: [{name: id, value: "{k}"}], topic: ` + topic +
+		", poison: {policy: dead_letter, topic: " + dead + "}"
+	s := framedSite(t, registry.URL(), e2e.SiteOptions{}, first+common, second+common)
+
+	// The fraction fits only the other rule's schema.
+	sandbox.Require(t, s.ExecMany(testContext(t), `INSERT INTO framed VALUES ('x', 'a', '{"n":7.5}')`))
+	r := start(t, s, e2e.RelayOptions{})
+	waitRelayed(t, s, r)
+	expectCommand(t, r, 1, "does not fit version 1", "dead-letter", "redrive", "--topic", dead)
+	config, err := r.Config()
+	sandbox.Require(t, err)
+	stop(t, r)
+
+	r = start(t, s, e2e.RelayOptions{Config: strings.NewReplacer(first, second, second, first).Replace(config)})
+	sandbox.Require(t, s.ExecMany(testContext(t), `INSERT INTO framed VALUES ('y', 'b', '{"n":1}')`))
+	waitRelayed(t, s, r)
+	expectCommand(t, r, 1, "its schema is in doubt", "dead-letter", "redrive", "--topic", dead)
+
+	sandbox.Require(t, s.ExecMany(testContext(t), `UPDATE framed SET v = '{"n":7}' WHERE k = 'x'`))
+	waitRelayed(t, s, r)
+	expectCommand(t, r, 0, "", "fix", "--yes")
+	var got string
+	for _, m := range committedMessages(t, topic) {
+		got += fmt.Sprintf("%s=%x ", m.Key, m.Value[5:])
+	}
+	if want := "y=000000000000f03f x=0e "; got != want {
+		t.Errorf("key=data: %q, want %q", got, want)
 	}
 }
