@@ -78,8 +78,8 @@ func topicRemedy(p *Poison) string {
 	case router.ReasonInvalidTimestamp:
 		return "let topic " + p.Topic + " accept this timestamp by raising its message.timestamp.before.max.ms or " +
 			"message.timestamp.after.max.ms (message.timestamp.difference.max.ms before Kafka 3.6), and reload; " +
-			"or, to stamp records with the time of publishing, remove timestamp from the rule, " +
-			"set kafka.timestamp: publish, and restart"
+			"or, to give old records the current time, remove the rule's timestamp column and " +
+			"kafka.timestamp: commit, and restart"
 	case router.ReasonInvalidPartition:
 		return "add partitions to topic " + p.Topic + ", or remove the rule's partition, and reload"
 	}

@@ -24,13 +24,14 @@ const smallBatch = 1 << 10
 // A broker recognizes a resend by its sequence numbers alone, and would acknowledge different records as duplicates. So
 // once a batch has been sent, records are added or removed only if the batch cannot be in the log under those numbers.
 type batch struct {
-	chunks       [][]byte // the entries, back to back
-	count        int
-	size         int       // exact size on the wire before compression
-	baseMillis   int64     // timestamp of the first record, milliseconds
-	latestMillis int64     // highest timestamp
-	openedAt     time.Time // when the first record began to wait
-	txnNum       uint32    // its Kafka transaction; 0 without transactions
+	chunks         [][]byte // the entries, back to back
+	count          int
+	size           int       // exact size on the wire before compression
+	baseMillis     int64     // timestamp of the first record, milliseconds
+	earliestMillis int64     // no record has a lower timestamp
+	latestMillis   int64     // highest timestamp
+	openedAt       time.Time // when the first record began to wait
+	txnNum         uint32    // its Kafka transaction; 0 without transactions
 
 	// plainUpTo is the size up to which the batch is not compressed. It is at most smallBatch, and at most the topic's
 	// limit.
@@ -84,16 +85,25 @@ func (b *batch) fits(bodySize int, millis int64, limit int) bool {
 		b.size+produce.RecordSize(bodySize, delta, int64(b.count)) <= limit
 }
 
+// begin resets the size and the timestamps to those of an empty batch whose first record will have that timestamp.
+func (b *batch) begin(millis int64) {
+	b.baseMillis, b.earliestMillis, b.latestMillis = millis, millis, millis
+	b.size = produce.BatchHeader
+}
+
+// measure includes the record at an offset in the size and the timestamps. Kafka stores each record's timestamp and
+// offset as varints relative to the first record's, so a record's size depends on its batch.
+func (b *batch) measure(bodySize int, millis, offset int64) {
+	b.size += produce.RecordSize(bodySize, millis-b.baseMillis, offset)
+	b.earliestMillis, b.latestMillis = min(b.earliestMillis, millis), max(b.latestMillis, millis)
+}
+
 // add counts one more record and returns n bytes for its entry, which the caller must fill.
 func (b *batch) add(c *chunks, n, bodySize int, millis int64) []byte {
-	// Kafka stores each record's timestamp and offset as varints relative to the first record's, so a record's size
-	// depends on its batch.
 	if b.count == 0 {
-		b.baseMillis, b.latestMillis = millis, millis
-		b.size = produce.BatchHeader
+		b.begin(millis)
 	}
-	b.size += produce.RecordSize(bodySize, millis-b.baseMillis, int64(b.count))
-	b.latestMillis = max(b.latestMillis, millis)
+	b.measure(bodySize, millis, int64(b.count))
 	b.count++
 
 	last := len(b.chunks) - 1

@@ -52,6 +52,7 @@ func start(t testing.TB, brokers []string, change func(*kafka.Options)) *harness
 		poison: make(chan *kafka.PoisonError, 100), change: make(chan struct{}, 1),
 	}
 	o := kafka.Options{Brokers: brokers, Logger: slog.New(slog.NewTextHandler(t.Output(), nil))}
+	o.Stamping = func(string, int32) kafka.Stamping { return kafka.KeepAll } // tests choose their timestamps
 	o.Acked = func(seqs []uint64) {
 		h.mu.Lock()
 		defer h.mu.Unlock()

@@ -97,7 +97,7 @@ func (c *control) readLimits(ctx context.Context, meta *sarama.MetadataResponse,
 		t := p.topics[r.Name]
 		if l := limitsOf(configs[r.Name], p.opts.codec); l != t.limits {
 			t.limits = l
-			t.peakAge = 0 // it was a fraction of the old limit
+			t.peakAge, t.rejectedAge = 0, 0 // both depend on the old limits
 		}
 		t.limitsAt, t.limitsStale = time.Now(), false
 		// The metadata of this refresh counts from now too. Otherwise, slow responses could make it stale on arrival every

@@ -92,8 +92,9 @@ func newMetrics(p *Publisher) (*metrics, error) {
 			defer p.mu.Unlock()
 			return float64(p.chunks.used + p.chunks.uncounted)
 		}),
-		gauge("record_age_ratio", "Highest age of a waiting or recently published record, as a fraction of its topic's "+
-			"retention or timestamp limit. At 1, Kafka deletes or rejects it.", func() float64 { return p.Stats().AgeRatio }),
+		gauge("record_age_ratio", "Highest age of a waiting or recently published record whose timestamp you chose, "+
+			"as a fraction of its topic's retention or timestamp limit. At 1, Kafka deletes or rejects it.",
+			func() float64 { return p.Stats().AgeRatio }),
 		gauge("stalled_topics", "Topics with records that cannot be published at present.", func() float64 {
 			return float64(len(p.Stats().Stalled))
 		}),

@@ -65,9 +65,9 @@ type Options struct {
 	// MaxRequestSize bounds a produce request after compression, in bytes; a record that needs more is poison. Set it to
 	// the brokers' socket.request.max.bytes. Default 100 MiB, at least 64 KiB.
 	MaxRequestSize int
-	// PublishTime reports whether a rule's records carry the time at which they are sent instead of their own timestamp.
-	// It must not block, and its result for a rule must not change. nil means that none do.
-	PublishTime func(rule int32) bool
+	// Stamping says which timestamps the records of a table and a rule are sent with. It must not block, and its result
+	// for the same arguments must not change. Default [RenewOld] for all records.
+	Stamping func(table string, rule int32) Stamping
 	// CreateTopics says whether and how missing topics are created.
 	CreateTopics CreateTopics
 	// Acked receives the sequence number of each acknowledged record once. Calls never overlap, and the slice is valid

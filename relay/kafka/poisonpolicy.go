@@ -284,7 +284,8 @@ func (p *Publisher) replaceHeadLocked(part *partition, rec *router.Record, seq u
 	// decides.
 	reason, err := checkAlways(t.name, layout.size, rec.TimestampMillis, rec.Partition)
 	if now := time.Now(); err == nil && t.fresh(now) {
-		reason, err = t.check(rec.Key, layout.bodySize, rec.TimestampMillis, rec.Partition, now)
+		millis := t.timestampToSend(p.origins[tag.origin&^replacementBit].stamping, rec.TimestampMillis, now)
+		reason, err = t.check(rec.Key, layout.bodySize, millis, rec.Partition, now)
 	}
 	if err != nil {
 		return p.poisonOfRecordLocked(reason, err, rec, layout, seq)

@@ -66,6 +66,7 @@ type Publisher struct {
 	origins       []origin
 	originIndexes map[origin]uint32
 	recentOrigin  uint32 // the index for the last record
+	renewsAll     bool   // some origin has RenewAll, so a batch of any age may need new timestamps
 
 	// The partitions that wait for something other than a sender.
 	gathering     []gatheringPartition // for more records; oldest first
@@ -275,13 +276,6 @@ type entryTag struct {
 
 // acceptLocked queues a record, even if the buffer is full. It does not queue a poison record but returns its error.
 func (p *Publisher) acceptLocked(rec *router.Record, layout entryLayout, tag entryTag) *PoisonError {
-	if p.opts.PublishTime != nil && p.origins[tag.origin&^replacementBit].publishTime {
-		// The record belongs to the caller, so only a copy may be changed.
-		stamped := *rec
-		stamped.TimestampMillis = time.Now().UnixMilli()
-		rec = &stamped
-	}
-
 	// Consecutive records often have the same topic. The second branch then makes only the cheap checks of checkAlways,
 	// because the name is known to be valid.
 	t := p.recentTopic
@@ -304,7 +298,8 @@ func (p *Publisher) acceptLocked(rec *router.Record, layout entryLayout, tag ent
 	}
 
 	now := t.timeForCheck(rec.TimestampMillis)
-	if reason, err := t.check(rec.Key, layout.bodySize, rec.TimestampMillis, rec.Partition, now); err != nil {
+	millis := t.timestampToSend(p.origins[tag.origin&^replacementBit].stamping, rec.TimestampMillis, now)
+	if reason, err := t.check(rec.Key, layout.bodySize, millis, rec.Partition, now); err != nil {
 		if t.fresh(time.Now()) {
 			return p.poisonOfRecordLocked(reason, err, rec, layout, tag.seq)
 		}
@@ -494,7 +489,7 @@ type origin struct {
 	rule        int32
 	letterTopic string // the dead-letter topic that parks its keys, or empty
 
-	publishTime bool // see Options.PublishTime
+	stamping Stamping // see Options.Stamping
 }
 
 // originIndexLocked returns the index of a record's origin in p.origins, and adds the origin if it is new.
@@ -512,7 +507,10 @@ func (p *Publisher) originIndexLocked(rec *router.Record) uint32 {
 		if p.parking != nil {
 			o.letterTopic = p.parking.opts.Topic(rec.Rule)
 		}
-		o.publishTime = p.opts.PublishTime != nil && p.opts.PublishTime(rec.Rule)
+		if p.opts.Stamping != nil {
+			o.stamping = p.opts.Stamping(rec.Table, rec.Rule)
+		}
+		p.renewsAll = p.renewsAll || o.stamping == RenewAll
 		p.origins = append(p.origins, o)
 	}
 	p.recentOrigin = i

@@ -339,11 +339,14 @@ func (p *Publisher) isolatePoisonLocked(
 	p.freeSequenceLocked(part, maybeAppended)
 	p.refreshLimitsLocked(part.topic) // the limits may have changed since the record was checked
 
-	if b.count == 1 {
+	switch {
+	case b.count > 1:
+		p.splitHeadLocked(part, splitPoints(b.count, result.RecordErrors))
+	case info.reason == ReasonInvalidTimestamp && p.learnAgeLimitLocked(part.topic, b, time.Now()):
+		// The record is sent again with the current time.
+	default:
 		p.markHeadPoisonLocked(part, info.reason, err)
-		return
 	}
-	p.splitHeadLocked(part, splitPoints(b.count, result.RecordErrors))
 }
 
 // splitPoints returns where to split a rejected batch of n records: around the first record that the broker names, or

@@ -235,13 +235,9 @@ func (p *Publisher) routeBatchLocked(t *topic, b *batch, now time.Time) (rest *b
 // routeEntryLocked moves one record to its partition. It returns false if the record fails a check against stale
 // metadata.
 func (p *Publisher) routeEntryLocked(t *topic, e entry, txnNum uint32, now time.Time) bool {
-	// The record may have waited for long, and its earlier publish time must not fail the check of the timestamp.
-	if p.origins[e.origin()].publishTime {
-		e.setMillis(now.UnixMilli())
-	}
-
 	key, want := e.key(), e.partition()
-	reason, err := t.check(key, e.bodySize(), e.millis(), want, now)
+	millis := t.timestampToSend(p.origins[e.origin()].stamping, e.millis(), now)
+	reason, err := t.check(key, e.bodySize(), millis, want, now)
 	if err == nil {
 		part := t.choosePartition(p.opts.partitioner, e.orderingKey(), want, len(e))
 		copy(p.reserveLocked(part, txnNum, len(e), e.bodySize(), e.millis()), e)

@@ -336,14 +336,12 @@ func (s *sender) buildRequest(l *conn.Link) *request {
 	defer p.unlockAndRunCallbacks()
 
 	r := &request{sender: s, link: l, pipe: s.pipe, size: p.opts.framing()}
-	i := 0
+	i, now := 0, time.Now()
 	for ; i < len(s.ready); i++ {
 		part := s.ready[i]
 		if part.sender == s && part.sendable() && part.queue[0].poison == nil {
 			// New timestamps can change the size of the batch, so they are set before it is measured.
-			if p.opts.PublishTime != nil {
-				p.restampLocked(part)
-			}
+			p.restampLocked(part, now)
 			if !r.fitsLocked(part) {
 				break // this partition and the later ones stay ready for the next request
 			}

@@ -25,7 +25,7 @@ type Stats struct {
 	// OldestAge is how long the oldest record in flight has waited, or 0.
 	OldestAge time.Duration
 	// AgeRatio is the highest age of a record, waiting or acknowledged in the last five minutes, as a fraction of the age
-	// at which its topic deletes or rejects records.
+	// at which its topic deletes or rejects records. Only records under [KeepAll] count.
 	AgeRatio float64
 	// Warnings name the topics whose records have reached half that age, and a quota. They say what to do.
 	Warnings []string
@@ -101,7 +101,7 @@ func (p *Publisher) Stats() Stats {
 	for _, t := range p.topics {
 		ratio := p.worstAgeRatioLocked(t, now)
 		s.AgeRatio = max(s.AgeRatio, ratio)
-		if ratio >= ageWarningRatio {
+		if ratio >= oldAgeRatio {
 			s.Problems = append(s.Problems, t.ageWarning())
 		}
 

@@ -6,49 +6,119 @@ import (
 
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/quote"
-	"outbox-relay/relay/kafka/produce"
 )
 
 // A topic deletes or rejects records by the age of their timestamps, and a record from a backlog may be old when it is
-// sent. This file warns before records reach that age, and renews the timestamps of rules that use the publish time.
+// sent. Kafka acknowledges a record that is past retention.ms and deletes it minutes later, while the cleanup deletes
+// its row. This file therefore gives an old record the current time, just before each attempt to send it. If the user
+// chose the timestamp, the record keeps it, and the publisher warns instead.
+
+// Stamping says which timestamp a record is sent with.
+type Stamping uint8
 
 const (
-	// ageWarningRatio is the fraction of its topic's age limit at which a record causes a warning.
-	ageWarningRatio = 0.5
+	// RenewOld keeps a record's timestamp, unless it is too old for the topic. The record then gets the current time.
+	RenewOld Stamping = iota
+	// RenewAll gives every record the current time.
+	RenewAll
+	// KeepAll keeps a record's timestamp, even if the topic then deletes or rejects the record.
+	KeepAll
+)
+
+const (
+	// oldAgeRatio is the fraction of its topic's age limit at which a record counts as too old. The rest of the limit is
+	// the time that consumers have at least.
+	oldAgeRatio = 0.5
+	// assumedRetention is Kafka's default retention.ms. It applies if a topic's settings cannot be read.
+	assumedRetention = 7 * 24 * time.Hour
 	// ageMemory is how long an acknowledged record counts in [Stats], so that a scrape sees a short backlog.
 	ageMemory = 5 * time.Minute
 	// ageRefresh is how often the limits of a topic are read during its warning, which a higher limit ends.
 	ageRefresh = 3 * time.Second
 )
 
-// restampLocked sets the current time in those records of a partition's head that carry their publish time, because
-// they may have waited through an outage. That is safe for a resend too, which the broker recognizes by its sequence
-// numbers.
-func (p *Publisher) restampLocked(part *partition) {
-	b, now := part.queue[0], time.Now().UnixMilli()
+// ageLimit returns the age at which a topic is known to delete or reject records, or unlimited.
+func (l *limits) ageLimit() time.Duration {
+	if !l.checkTime {
+		return unlimited
+	}
+	return min(l.retention, l.before)
+}
+
+// oldestFresh returns the earliest timestamp that is not too old for the topic. It is negative if no timestamp is.
+func (t *topic) oldestFresh(now time.Time) int64 {
+	limit := t.limits.ageLimit()
+	if !t.limits.known {
+		limit = assumedRetention
+	}
+	if t.rejectedAge > 0 {
+		limit = min(limit, t.rejectedAge)
+	}
+	return now.UnixMilli() - int64(oldAgeRatio*float64(limit.Milliseconds()))
+}
+
+// renews reports whether a record with that timestamp gets the current time. oldestFresh is that of its topic.
+func (s Stamping) renews(millis, oldestFresh int64) bool {
+	return s == RenewAll || s == RenewOld && millis < oldestFresh
+}
+
+// timestampToSend returns the timestamp that a record would have if it were sent now. Checks go by that timestamp,
+// although the buffer still has the original. A zero now, from timeForCheck, returns the original.
+func (t *topic) timestampToSend(s Stamping, millis int64, now time.Time) int64 {
+	if !now.IsZero() && s.renews(millis, t.oldestFresh(now)) {
+		return now.UnixMilli()
+	}
+	return millis
+}
+
+// learnAgeLimitLocked handles a batch of one record whose timestamp a broker has rejected, and reports whether the
+// record should be sent again. The topic's limit may be unreadable, or newer than the publisher's copy. The record's
+// age then serves as the limit, so the next attempt has the current time, and cannot be repeated for the same reason.
+func (p *Publisher) learnAgeLimitLocked(t *topic, b *batch, now time.Time) bool {
+	age := now.Sub(time.UnixMilli(b.baseMillis))
+	if p.origins[b.first().origin()].stamping != RenewOld || age <= clockSlack {
+		return false
+	}
+	t.rejectedAge = age
+	return true
+}
+
+// restampLocked sets the current time in those records of a partition's head that need it. It runs before every
+// attempt, because the records may have waited through an outage. That is safe for a resend too, which the broker
+// recognizes by its sequence numbers.
+func (p *Publisher) restampLocked(part *partition, now time.Time) {
+	t, b := part.topic, part.queue[0]
+	oldestFresh := t.oldestFresh(now)
+	if b.earliestMillis >= oldestFresh && !p.renewsAll {
+		return
+	}
 
 	// Timestamps are encoded as varints relative to the first one, so the batch's size must be computed again.
 	part.unsentBytes -= b.size
 	offset := int64(0)
 	for e := range b.entries() {
-		if p.origins[e.origin()].publishTime {
-			e.setMillis(now)
+		if s := p.origins[e.origin()].stamping; s.renews(e.millis(), oldestFresh) {
+			if s == RenewOld && now.Sub(t.renewalLoggedAt) > ageMemory {
+				t.renewalLoggedAt = now
+				p.opts.Logger.Info("old records get the current time, so that their topic keeps them", "topic", t.name,
+					"age", now.Sub(time.UnixMilli(e.millis())).Round(time.Second))
+			}
+			e.setMillis(now.UnixMilli())
 		}
 		if offset == 0 {
-			b.baseMillis, b.latestMillis, b.size = e.millis(), e.millis(), produce.BatchHeader
+			b.begin(e.millis())
 		}
-		b.size += produce.RecordSize(e.bodySize(), e.millis()-b.baseMillis, offset)
-		b.latestMillis = max(b.latestMillis, e.millis())
+		b.measure(e.bodySize(), e.millis(), offset)
 		offset++
 	}
 	part.unsentBytes += b.size
 }
 
 // ageRatioLocked returns the age of a batch as a fraction of the age at which its topic deletes or rejects records. It
-// is 0 without such a limit. The first record stands for the batch.
+// is 0 without such a limit, and for records whose timestamps are renewed. The first record stands for the batch.
 func (p *Publisher) ageRatioLocked(t *topic, b *batch, now time.Time) float64 {
-	limit := min(t.limits.retention, t.limits.before)
-	if !t.limits.checkTime || limit == unlimited || t.isCheckpoint || p.origins[b.first().origin()].publishTime {
+	limit := t.limits.ageLimit()
+	if limit == unlimited || t.isCheckpoint || p.origins[b.first().origin()].stamping != KeepAll {
 		return 0
 	}
 	return float64(max(now.UnixMilli()-b.baseMillis, 0)) / float64(max(limit.Milliseconds(), 1))
@@ -69,7 +139,7 @@ func (p *Publisher) noteAgeLocked(t *topic, b *batch, now time.Time) {
 		return
 	}
 	t.peakAge, t.peakAgeAt = ratio, now
-	if ratio >= ageWarningRatio && peak < ageWarningRatio {
+	if ratio >= oldAgeRatio && peak < oldAgeRatio {
 		p.opts.Logger.Warn("records are near or past their topic's age limit", "topic", t.name,
 			"age", now.Sub(time.UnixMilli(b.baseMillis)).Round(time.Second), "reason", t.ageWarning().Line())
 		p.followAgeLimitLocked(t, now)
@@ -78,7 +148,7 @@ func (p *Publisher) noteAgeLocked(t *topic, b *batch, now time.Time) {
 
 // followAgeLimitLocked keeps the limits of a topic fresh for as long as its records are too old.
 func (p *Publisher) followAgeLimitLocked(t *topic, now time.Time) {
-	if p.worstAgeRatioLocked(t, now) >= ageWarningRatio {
+	if p.worstAgeRatioLocked(t, now) >= oldAgeRatio {
 		t.limitsStale = true
 		p.scheduleRefreshLocked(t, ageRefresh)
 	}
@@ -106,8 +176,8 @@ func (t *topic) ageWarning() problem.Problem {
 			t.name, setting, quote.Span(limit), effect),
 		Steps: problem.Steps{
 			problem.Do("increase the topic's " + setting),
-			problem.Do("or, to stamp records with the time of publishing, set kafka.timestamp: publish, and restart").
-				Restarting(),
+			problem.Do("or, to give old records the current time, remove the rule's timestamp column and " +
+				"kafka.timestamp: commit, and restart").Restarting(),
 		},
 	}
 }

@@ -2,8 +2,10 @@ package kafka_test
 
 import (
 	"bytes"
+	"errors"
 	"log/slog"
 	"math"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -73,7 +75,7 @@ func (l *lockedBuffer) count(text string) int {
 	return strings.Count(l.b.String(), text)
 }
 
-func TestOldRecordsDoNotExpireWithoutAWarning(t *testing.T) {
+func TestChosenTimestampsDoNotExpireWithoutAWarning(t *testing.T) {
 	t.Parallel()
 	k := sandbox.SharedKafka(t)
 	type config = map[string]string
@@ -142,7 +144,12 @@ func TestAHigherRetentionEndsTheAgeWarning(t *testing.T) {
 }
 
 func publishTimeForRule0(o *kafka.Options) {
-	o.PublishTime = func(rule int32) bool { return rule == 0 }
+	o.Stamping = func(_ string, rule int32) kafka.Stamping {
+		if rule == 0 {
+			return kafka.RenewAll
+		}
+		return kafka.KeepAll
+	}
 }
 
 func TestPublishTimeKeepsABacklogFromExpiring(t *testing.T) {
@@ -184,5 +191,106 @@ func TestPublishTimeDoesNotAgeDuringAnOutage(t *testing.T) {
 	h.drain(patience)
 	if got := h.verify("t")["t"][0].msg.Timestamp; got.Before(during) {
 		t.Errorf("the timestamp %v is from before %v", got, during)
+	}
+}
+
+// defaultStamping undoes the harness's choice to keep all timestamps.
+func defaultStamping(o *kafka.Options) { o.Stamping = nil }
+
+// expectRenewed publishes records of the given ages in one batch. Those in renewed must get the current time, and the
+// others must keep their own.
+func (h *harness) expectRenewed(topic string, ages []time.Duration, renewed ...time.Duration) {
+	h.t.Helper()
+	began, kept := time.Now().UnixMilli(), map[uint64]int64{}
+	first := h.seq + 1
+	for _, age := range ages {
+		if millis := h.sendAged(topic, 0, age); !slices.Contains(renewed, age) {
+			kept[h.seq] = millis
+		}
+	}
+	h.drain(patience)
+
+	for _, g := range h.verify(topic)[topic] {
+		if g.seq < first {
+			continue
+		}
+		got := g.msg.Timestamp.UnixMilli()
+		if want, ok := kept[g.seq]; ok && got != want || !ok && (got < began || got > time.Now().UnixMilli()) {
+			h.t.Errorf("the record of age %v has the timestamp %v", ages[g.seq-first], g.msg.Timestamp)
+		}
+	}
+	if s := h.p.Stats(); len(s.Warnings) > 0 || s.AgeRatio > 0 {
+		h.t.Errorf("the age ratio is %v, with the warnings %q", s.AgeRatio, s.Warnings)
+	}
+}
+
+func TestARecordThatIsTooOldForItsTopicGetsTheCurrentTime(t *testing.T) {
+	t.Parallel()
+	k := sandbox.SharedKafka(t)
+	const young, aging, ancient = 10 * time.Minute, 40 * time.Minute, 8 * 24 * time.Hour
+	type config = map[string]string
+	for name, c := range map[string]struct {
+		config  config
+		renewed []time.Duration
+	}{
+		"the defaults":    {config{"retention.ms": oneWeek}, []time.Duration{ancient}},
+		"short retention": {config{"retention.ms": oneHour}, []time.Duration{aging, ancient}},
+		"a bound":         {config{"retention.ms": "-1", beforeMax: oneHour}, []time.Duration{aging, ancient}},
+		"kept for ever":   {config{"retention.ms": "-1"}, nil},
+		"compacted":       {config{"retention.ms": oneHour, "cleanup.policy": "compact"}, nil},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			topic, h := k.NewTopic(t, 1, c.config), start(t, k.Addrs(), defaultStamping)
+			for range 2 { // before and after the topic's limits are known
+				h.expectRenewed(topic, []time.Duration{young, ancient, 0, aging}, c.renewed...)
+			}
+			if err := h.p.Stats().LastError; errors.Is(err, sarama.ErrInvalidTimestamp) {
+				t.Errorf("the broker had to reject a record: %v", err)
+			}
+		})
+	}
+}
+
+func TestKafkasDefaultRetentionIsAssumedIfTheSettingsCannotBeRead(t *testing.T) {
+	t.Parallel()
+	_, brokers := fake(t, kfake.SeedTopics(1, "t"), upTo(kmsg.DescribeConfigs, -1))
+	const day = 24 * time.Hour
+	start(t, brokers, defaultStamping).expectRenewed("t", []time.Duration{3 * day, 4 * day}, 4*day)
+}
+
+// The publisher's copy of the limits has no bound, as if the user could not read them.
+func TestAnOldRecordIsResentIfTheTopicHasAnUnknownBound(t *testing.T) {
+	t.Parallel()
+	cluster, brokers := fake(t, kfake.SeedTopics(1, "t"))
+	cluster.ControlKey(kmsg.Produce.Int16(), func(r kmsg.Request) (kmsg.Response, error, bool) {
+		cluster.KeepControl()
+		topic := r.(*kmsg.ProduceRequest).Topics[0]
+		var batch kmsg.RecordBatch
+		if err := batch.ReadFrom(topic.Partitions[0].Records); err != nil {
+			t.Error(err)
+		}
+		if time.Since(time.UnixMilli(batch.FirstTimestamp)) < 24*time.Hour {
+			return nil, nil, false
+		}
+		resp := r.ResponseKind().(*kmsg.ProduceResponse)
+		resp.Topics = []kmsg.ProduceResponseTopic{{
+			Topic: topic.Topic, TopicID: topic.TopicID,
+			Partitions: []kmsg.ProduceResponseTopicPartition{{ErrorCode: kerr.InvalidTimestamp.Code}},
+		}}
+		return resp, nil, true
+	})
+	const old, older = 25 * time.Hour, 30 * time.Hour
+	start(t, brokers, defaultStamping).expectRenewed("t", []time.Duration{older, old, time.Hour}, older, old)
+}
+
+func TestARecordIsPoisonIfItsNewTimestampIsRejectedToo(t *testing.T) {
+	t.Parallel()
+	cluster, brokers := fake(t, kfake.SeedTopics(1, "t"))
+	cluster.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Err: kerr.InvalidTimestamp, Count: -1})
+	h := start(t, brokers, defaultStamping)
+	h.sendAged("t", 0, time.Hour)
+	if e := h.awaitPoison(patience); e.Reason != kafka.ReasonInvalidTimestamp {
+		t.Errorf("got %v", e)
 	}
 }

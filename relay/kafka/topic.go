@@ -70,6 +70,9 @@ type topic struct {
 	peakAge   float64 // highest recent age ratio of an acknowledged batch
 	peakAgeAt time.Time
 
+	rejectedAge     time.Duration // the age at which a broker last rejected a record under these limits, or 0
+	renewalLoggedAt time.Time     // when the log last reported that old records get the current time
+
 	sticky      int32 // the partition for records without a key
 	stickyBytes int   // how much that partition has received since it was chosen
 

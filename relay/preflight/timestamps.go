@@ -25,8 +25,8 @@ func (k *cluster) addRowTopic(t *kafka.TopicInspection) {
 	}
 }
 
-// timestampLimits warns of the topics that would reject a backlog because its records are too old. Dead-letter topics
-// need no warning, because the relay sends a rejected dead letter again with the current time.
+// timestampLimits warns of the topics that would reject a backlog because the user has chosen timestamps that the relay
+// must not renew. Dead-letter topics need no warning, because a rejected dead letter is resent with the current time.
 func (k *cluster) timestampLimits(uses []router.TopicUse) {
 	from := len(k.items)
 	k.configuredTimestampLimits(uses)
@@ -88,19 +88,21 @@ func (k *cluster) timestampLimit(label string, settings map[string]string, write
 	limit := quote.Span(time.Duration(millis) * time.Millisecond)
 
 	const rejects = "Kafka rejects records that are more than %s old (%s), so "
-	publishTime := k.plan.Kafka.PublishTime
+	stamping := k.plan.Kafka.Stamping
 	usesColumn := func(u router.TopicUse) bool {
 		rule := k.plan.Rules[u.Rule]
 		return rule.Timestamp != "" || rule.Debezium != nil && rule.Debezium.Timestamp != ""
 	}
-	usesCommitTime := func(u router.TopicUse) bool { return publishTime == nil || !publishTime(int32(u.Rule)) }
+	usesCommitTime := func(u router.TopicUse) bool {
+		return stamping != nil && stamping(u.Table.String(), int32(u.Rule)) == kafka.KeepAll
+	}
 	switch {
 	case slices.ContainsFunc(writers, usesColumn):
 		k.add(Warning, label, rejects+"a row with an older time in its rule's timestamp column becomes a poison row",
 			limit, setting).
-			do("raise " + setting + ", or remove the rule's timestamp column and use kafka.timestamp: publish")
+			do("raise " + setting + ", or remove the rule's timestamp column, so that an old record gets the current time")
 	case slices.ContainsFunc(writers, usesCommitTime):
 		k.add(Warning, label, rejects+"after a longer outage the waiting rows become poison rows", limit, setting).
-			do("set kafka.timestamp to publish, so that a record carries the time at which it is sent")
+			do("remove kafka.timestamp: commit, so that an old record gets the current time")
 	}
 }

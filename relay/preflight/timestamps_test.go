@@ -16,9 +16,11 @@ import (
 
 const (
 	oneDay          = "86400000"
-	adviseTimestamp = "set kafka.timestamp to publish"
+	adviseTimestamp = "remove kafka.timestamp: commit"
 	adviseColumn    = "remove the rule's timestamp column"
 )
+
+func keepAll(string, int32) kafka.Stamping { return kafka.KeepAll }
 
 func TestWhichTimestampLimitsCauseAWarning(t *testing.T) {
 	t.Parallel()
@@ -29,7 +31,7 @@ func TestWhichTimestampLimitsCauseAWarning(t *testing.T) {
 	for name, c := range map[string]struct {
 		settings      settings
 		rule          router.Rule
-		publish       bool
+		renews        func(string, int32) kafka.Stamping
 		cause, advice string
 	}{
 		"unknown settings": {},
@@ -37,14 +39,15 @@ func TestWhichTimestampLimitsCauseAWarning(t *testing.T) {
 		"one day":          {settings: limited, cause: "24 hours old (" + before, advice: adviseTimestamp},
 		"one year":         {settings: settings{before: "31536000000"}},
 		"LogAppendTime":    {settings: settings{before: oneDay, timestampType: "LogAppendTime"}},
-		"the publish time": {settings: limited, publish: true},
+		"the publish time": {settings: limited, renews: func(string, int32) kafka.Stamping { return kafka.RenewAll }},
+		"the default time": {settings: limited, renews: func(string, int32) kafka.Stamping { return kafka.RenewOld }},
 		"before Kafka 3.6": {settings: settings{difference: oneDay}, cause: difference, advice: adviseTimestamp},
 		"the older setting is the fallback": {
 			settings: settings{before: unlimited, difference: oneDay}, cause: difference, advice: adviseTimestamp,
 		},
 		"the newer setting overrides it": {settings: settings{before: "31536000000", difference: oneDay}},
 		"a column": {
-			settings: limited, rule: router.Rule{Timestamp: "at"}, publish: true, cause: before, advice: adviseColumn,
+			settings: limited, rule: router.Rule{Timestamp: "at"}, cause: before, advice: adviseColumn,
 		},
 		"a column of the Debezium preset": {
 			settings: limited, rule: router.Rule{Debezium: &debezium.Options{Timestamp: "at"}},
@@ -52,8 +55,9 @@ func TestWhichTimestampLimitsCauseAWarning(t *testing.T) {
 		},
 	} {
 		k := &cluster{plan: &plan{Rules: []router.Rule{c.rule}}}
-		if c.publish {
-			k.plan.Kafka.PublishTime = func(int32) bool { return c.rule.Timestamp == "" }
+		k.plan.Kafka.Stamping = keepAll
+		if c.renews != nil {
+			k.plan.Kafka.Stamping = c.renews
 		}
 		k.timestampLimit("topic t", c.settings, []router.TopicUse{{Topic: "t"}})
 
@@ -88,6 +92,7 @@ func TestTimestampLimitsAreCheckedOnTheTopicsOfRows(t *testing.T) {
 		DeadLetterTopics: []string{"event.dead"},
 		Kafka: kafka.Options{
 			Brokers:      fake.ListenAddrs(),
+			Stamping:     keepAll,
 			CreateTopics: kafka.CreateTopics{Enabled: true, Partitions: 1, ReplicationFactor: 1, Configs: limited},
 		},
 	}
@@ -134,7 +139,7 @@ func TestTheBrokersTimestampLimitIsReportedBeforeATopicExists(t *testing.T) {
 	} {
 		p := &plan{
 			Rules: []router.Rule{{Table: "app.a", Topic: c.topic}},
-			Kafka: kafka.Options{Brokers: fake.ListenAddrs(), CreateTopics: c.create},
+			Kafka: kafka.Options{Brokers: fake.ListenAddrs(), CreateTopics: c.create, Stamping: keepAll},
 		}
 		var got []string
 		for _, item := range p.kafka(t.Context()) {

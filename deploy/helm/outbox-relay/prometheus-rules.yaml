@@ -727,7 +727,8 @@ groups:
           description: >-
             A record that is older than the retention of its topic can be deleted before consumers read it, and Kafka
             rejects a record that is older than the timestamp limit of its topic. Run "outbox-relay status" to see the
-            topic and the limit. Raise that limit, or set kafka.timestamp to publish and restart the relay.
+            topic and the limit. Raise that limit, or remove the rule's timestamp column and kafka.timestamp, and
+            restart the relay.
           runbook: docs/runbook.md#outboxrelayrecordsnearexpiry
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayrecordsnearexpiry
       - alert: OutboxRelayServerRestored

@@ -44,15 +44,28 @@ func KafkaOptions(cfg *config.Config) kafka.Options {
 	if k.TLS.Mode != config.TLSDisabled && k.TLS.Mode != config.TLSPreferred { // a Kafka listener cannot negotiate TLS
 		o.TLS = observedTLS(k.TLS, k.Brokers...)
 	}
-	if k.Timestamp == config.TimestampPublish {
-		o.PublishTime = func(rule int32) bool {
-			if rule == router.NoRule || int(rule) >= len(cfg.Tables) { // a redriven record, or one of earlier rules
-				return !slices.ContainsFunc(cfg.Tables, hasTimestampColumn)
-			}
-			return !hasTimestampColumn(cfg.Tables[rule])
-		}
-	}
+	o.Stamping = func(table string, rule int32) kafka.Stamping { return stampingOf(cfg, table, rule) }
 	return o
+}
+
+// stampingOf decides whether the publisher may replace the timestamps of a rule's records. A timestamp that the user
+// chose stays, whether it is a column or an explicit kafka.timestamp: commit.
+func stampingOf(cfg *config.Config, table string, rule int32) kafka.Stamping {
+	var rules []config.Table
+	if rule != router.NoRule && int(rule) < len(cfg.Tables) {
+		rules = cfg.Tables[rule : rule+1]
+	} else { // a redriven record, or one of earlier rules, can be from any rule of its table
+		name, _ := router.ParseTableName(table) // a damaged name matches no rule
+		rules = RulesCovering(cfg, name, true)
+	}
+
+	switch {
+	case slices.ContainsFunc(rules, hasTimestampColumn), cfg.Kafka.Timestamp == config.TimestampCommit:
+		return kafka.KeepAll
+	case cfg.Kafka.Timestamp == config.TimestampPublish:
+		return kafka.RenewAll
+	}
+	return kafka.RenewOld
 }
 
 func hasTimestampColumn(t config.Table) bool { return t.Timestamp != "" || t.Debezium.Timestamp != "" }
