@@ -19,6 +19,7 @@ source:
   tls:
     # disabled, preferred, required, verify-ca or verify-identity
     mode: preferred
+    # With a ca or a truststore, preferred and required become verify-ca.
     # ca: /etc/outbox-relay/ca.pem
     # cert: /etc/outbox-relay/client.pem
     # key: /etc/outbox-relay/client.key

@@ -87,6 +87,7 @@ func load(o Options, only *regexp.Regexp) (*Config, error) {
 	if !c.unreadable() {
 		c.completeAddresses(cfg)
 		cfg.eachSection(c.stores)
+		c.verifyGivenRoots(cfg)
 		c.changesNoRows = o.WithoutKafka
 		c.withoutKafka = o.WithoutKafka && cfg.Checkpoint.Store != StoreKafka
 		c.validate(cfg)

@@ -29,7 +29,8 @@ func TestSourcesShareWhatTheyDoNotGive(t *testing.T) {
 	}
 	a, b := each[0], each[1]
 	wantA := config.Source{
-		Addresses: []string{"db1:3306"}, User: "relay", Password: config.Secret{Value: "shared"}, TLS: config.TLS{Mode: "required", CA: "ca.pem"},
+		Addresses: []string{"db1:3306"}, User: "relay", Password: config.Secret{Value: "shared"},
+		TLS:   config.TLS{Mode: "verify-ca", CA: "ca.pem"},
 		Start: "latest", OnGap: "halt", OnDivergence: "halt", ReadFrom: "any", OnStatementWrite: "halt", OnUnknownXA: "halt", Heartbeat: 3 * time.Second,
 	}
 	wantB := wantA

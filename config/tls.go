@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -22,7 +23,8 @@ const (
 type TLS struct {
 	// Mode is disabled, preferred (encrypt if the server can), required
 	// (encrypt, verify nothing), verify-ca (verify the chain) or
-	// verify-identity (chain and host name).
+	// verify-identity (chain and host name). With a CA or a Truststore, Load
+	// raises preferred and required to verify-ca.
 	Mode string `yaml:"mode" oneof:"disabled preferred required verify-ca verify-identity"`
 	// CA is a PEM file; empty means the system's roots.
 	CA string `yaml:"ca"`
@@ -37,6 +39,29 @@ type TLS struct {
 	Keystore             string     `yaml:"keystore,omitempty"`
 	KeystorePassword     Passphrase `yaml:"keystore_password,omitempty"`
 	KeystorePasswordFile string     `yaml:"keystore_password_file,omitempty"`
+}
+
+// roots returns the file with the certificates that the user trusts, or "" if there is none.
+func (t TLS) roots() string { return cmp.Or(t.CA, t.Truststore) }
+
+// verifyGivenRoots makes every connection that has a CA verify its server. The modes that only encrypt would ignore the
+// CA, and log in to any server while the configuration looks safe.
+func (c *collector) verifyGivenRoots(cfg *Config) {
+	cfg.eachSection(func(_ string, t *TLS) {
+		if t.roots() != "" && (t.Mode == TLSPreferred || t.Mode == TLSRequired) {
+			t.Mode = TLSVerifyCA
+		}
+	})
+
+	// Without an address of its own, the MySQL store connects with the settings of its source.
+	k := &cfg.Checkpoint
+	if k.Store != StoreMySQL || len(k.Addresses) > 0 || k.TLS.roots() == "" {
+		return
+	}
+	for _, l := range cfg.mysqlLogins() {
+		c.check(l.tls.roots() == k.TLS.roots(), "checkpoint.tls", "move it to source.tls, or set checkpoint.address",
+			"names a CA, but without checkpoint.address the store connects with %s.tls", l.path)
+	}
 }
 
 // Config reads the files and returns the settings for a connection to host, or

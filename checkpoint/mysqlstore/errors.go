@@ -154,7 +154,7 @@ func (s *Store) connectHint(err error) string {
 	case errors.Is(err, mysql.ErrCleartextPassword):
 		return "a cleartext password is only sent over TLS: set tls.mode to verify-identity"
 	case errors.Is(err, mysql.ErrNoTLS):
-		return "enable TLS on the server, or set tls.mode to preferred or disabled"
+		return "enable TLS on the server, or set tls.mode to preferred or disabled and remove any CA"
 	}
 	var own *tls.Config
 	if s.o.TLS != nil {

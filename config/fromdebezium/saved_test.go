@@ -296,3 +296,21 @@ func TestShortenedNamesStayDistinct(t *testing.T) {
 	}
 	expect(t, "4", len(names))
 }
+
+func TestATruststoreIsTranslatedToAModeThatUsesIt(t *testing.T) {
+	t.Parallel()
+	const truststore = "database.ssl.truststore=/t.p12"
+	for _, c := range []struct{ mode, store, want string }{
+		{"", truststore, "verify-ca"},
+		{"database.ssl.mode=required", truststore, "verify-ca"},
+		{"database.ssl.mode=verify_identity", truststore, "verify-identity"},
+		{"database.ssl.mode=required", "", "required"},
+	} {
+		in := with(c.mode, c.store)
+		r, err := in.Translate()
+		if err != nil || !strings.Contains(string(r.YAML), "mode: "+c.want+"\n") {
+			t.Errorf("%+v: got %v and\n%s", c, err, r.YAML)
+		}
+		expect(t, c.want, translated(t, in).Source.TLS.Mode)
+	}
+}

@@ -51,8 +51,14 @@ func (t *translator) mysqlTLS() {
 			}
 		}
 	}
+	mode = cmp.Or(mode, "preferred")
+	if (mode == "preferred" || mode == "required") && t.in["database.ssl.truststore"] != "" {
+		t.note("unlike the connector in mode " + mode + ", the relay verifies MySQL's certificate with the truststore")
+		mode = "verify-ca"
+	}
+
 	t.line("  tls:")
-	t.set("    mode", cmp.Or(mode, "preferred"))
+	t.set("    mode", mode)
 	if mode != "disabled" {
 		t.stores("database.ssl.", "", "mysql")
 	}

@@ -144,7 +144,7 @@ func (e *ConnectError) explain() (what, remedy string) {
 			"start the server or correct " + address
 	case isNoTLS(e.Err):
 		return server + " does not support TLS, but " + tlsMode + " requires it",
-			"enable TLS on the server or set " + tlsMode + " to preferred or disabled"
+			"enable TLS on the server or set " + tlsMode + " to preferred or disabled and remove any CA"
 	case isTimeout(e.Err):
 		return server + " does not answer in time", "check the server, any firewall, and " + address
 	case inHandshake && (errors.Is(e.Err, errMySQL57) || strings.Contains(e.Err.Error(), "protocol version")):

@@ -96,7 +96,8 @@ func Expired(key string, own *tls.Config) (Fault, bool) {
 // a certificate in its handshake can send the same alert. MySQL does not: it refuses the login instead.
 func NoSuite(key string) Fault {
 	return Fault{"protocol", "accepts none of the relay's cipher suites", EnableSuite +
-		"; if it has only RSA key exchange, set " + key + ".mode to preferred, which checks no certificate"}
+		"; if it has only RSA key exchange, remove any CA and set " + key +
+		".mode to preferred, which checks no certificate"}
 }
 
 // EnableSuite is the remedy of NoSuite that fits any server.
