@@ -19,12 +19,14 @@ import (
 	"github.com/go-sql-driver/mysql"
 
 	"outbox-relay/internal/testkit/kittest"
-	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/kit/idempotency"
 )
 
 func middleware(t *testing.T, config idempotency.Config) *idempotency.Middleware {
 	config.Logger = slog.New(slog.NewTextHandler(t.Output(), nil))
+	if config.Scope == nil {
+		config.Scope = anyone
+	}
 	m, err := idempotency.New(config)
 	kittest.Must(t, err)
 	return m
@@ -167,9 +169,8 @@ func cookies(w *httptest.ResponseRecorder) string {
 
 func TestAnotherCallerGetsNoReplayedCookie(t *testing.T) {
 	t.Parallel()
-	var log sandbox.Buffer
 	db := kittest.DB(t, idempotency.CreateTables)
-	m, err := idempotency.New(idempotency.Config{DB: db, Logger: slog.New(slog.NewTextHandler(&log, nil))})
+	m, err := idempotency.New(idempotency.Config{DB: db, Scope: anyone})
 	kittest.Must(t, err)
 	h := m.Wrap(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Add("Set-Cookie", "user=ann")
@@ -178,7 +179,6 @@ func TestAnotherCallerGetsNoReplayedCookie(t *testing.T) {
 	kittest.Equal(t, cookies(post(h, "k", "")), "")
 	kittest.Exec(t, db, `UPDATE idempotency_keys SET headers = '{"Set-Cookie": ["user=ann"]}'`) // as the release stored it
 	kittest.Equal(t, cookies(post(h, "k", "")), "")
-	kittest.Equal(t, strings.Count(log.String(), "set Config.Scope"), 1)
 }
 
 func TestHeadersOfOuterMiddlewareSurvive(t *testing.T) {

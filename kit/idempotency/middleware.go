@@ -31,13 +31,13 @@ const (
 	Failed     Outcome = "failed"      // the client should repeat the request with the same key
 )
 
-// Config describes the middleware. Only DB is required.
+// Config describes the middleware. DB and Scope are required.
 type Config struct {
 	DB *sql.DB
 	// Runner runs the transactions.
 	Runner outbox.Runner
-	// Scope returns the authenticated client, in up to 255 bytes. Without it all clients share one set of keys, and one
-	// that repeats another's key and request receives the other's response, without its cookies.
+	// Scope returns the authenticated client, in up to 255 bytes. Requests for which it returns the same string share
+	// one set of keys, so one can receive the response of another. The cookies of the empty scope are not replayed.
 	Scope func(*http.Request) string
 	// NoRepeat answers a lock conflict with an unstored 503 instead of calling the handler again. Set it if Wrap is
 	// around a router, which may send the second call elsewhere. Without it, a second call is committed only if it asks
@@ -64,6 +64,10 @@ func New(config Config) (*Middleware, error) {
 	if config.DB == nil {
 		return nil, errors.New("idempotency: DB is required")
 	}
+	if config.Scope == nil {
+		return nil, errors.New("idempotency: Scope is required, so that no client receives another's response; " +
+			"set it to a function that returns the authenticated user")
+	}
 	if config.MaxRequestBytes < 0 || config.MaxResponseBytes < 0 {
 		return nil, errors.New("idempotency: MaxRequestBytes and MaxResponseBytes must not be negative")
 	}
@@ -76,9 +80,6 @@ func New(config Config) (*Middleware, error) {
 	config.Logger = cmp.Or(config.Logger, slog.Default())
 	if config.NoRepeat {
 		config.Runner.Attempts = 1
-	}
-	if config.Scope == nil {
-		config.Logger.Warn("all clients share their idempotency keys; set Config.Scope to the authenticated user")
 	}
 	return &Middleware{config}, nil
 }

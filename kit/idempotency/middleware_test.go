@@ -1,6 +1,7 @@
 package idempotency_test
 
 import (
+	"database/sql"
 	"fmt"
 	"io"
 	"log/slog"
@@ -18,11 +19,17 @@ import (
 	"outbox-relay/kit/idempotency"
 )
 
+// anyone is the Scope under which all clients share their keys.
+func anyone(*http.Request) string { return "" }
+
 // wrap returns a handler that stores the request's body as an effect and then calls then.
 func wrap(t *testing.T, config idempotency.Config, then http.HandlerFunc) http.Handler {
 	config.Logger = slog.New(slog.NewTextHandler(t.Output(), nil))
 	if config.Timeout == 0 {
 		config.Timeout = time.Hour
+	}
+	if config.Scope == nil {
+		config.Scope = anyone
 	}
 	m, err := idempotency.New(config)
 	kittest.Must(t, err)
@@ -184,7 +191,7 @@ func TestSilentConnectionLosesItsKey(t *testing.T) {
 
 func TestPrune(t *testing.T) {
 	t.Parallel()
-	config := idempotency.Config{DB: kittest.DB(t, idempotency.CreateTables)}
+	config := idempotency.Config{DB: kittest.DB(t, idempotency.CreateTables), Scope: anyone}
 	h := wrap(t, config, created)
 	post(h, "old", "old")
 	kittest.Exec(t, config.DB, "UPDATE idempotency_keys SET created_at = created_at - INTERVAL 25 HOUR")
@@ -233,6 +240,12 @@ func TestConnectionClosedDuringALockWaitLosesItsKey(t *testing.T) {
 
 func TestTimeoutWithoutAUnitIsRefused(t *testing.T) {
 	t.Parallel()
-	_, err := idempotency.New(idempotency.Config{DB: kittest.DB(t), Timeout: 30})
+	_, err := idempotency.New(idempotency.Config{DB: kittest.DB(t), Scope: anyone, Timeout: 30})
 	kittest.Refused(t, err, "Timeout is 30ns")
+}
+
+func TestAMiddlewareWithoutAScopeIsRefused(t *testing.T) {
+	t.Parallel()
+	_, err := idempotency.New(idempotency.Config{DB: new(sql.DB)})
+	kittest.Refused(t, err, "Scope is required")
 }

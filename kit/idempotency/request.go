@@ -26,10 +26,8 @@ func (m *Middleware) readRequest(w http.ResponseWriter, r *http.Request) (*reque
 	if req.key == "" || len(req.key) > maxKeyBytes || len(r.Header.Values("Idempotency-Key")) > 1 {
 		return nil, problem(http.StatusBadRequest, "send one Idempotency-Key header of 1 to %d bytes", maxKeyBytes)
 	}
-	if m.config.Scope != nil {
-		if req.scope = m.config.Scope(r); len(req.scope) > maxKeyBytes {
-			return nil, problem(http.StatusBadRequest, "the client's identity exceeds %d bytes", maxKeyBytes)
-		}
+	if req.scope = m.config.Scope(r); len(req.scope) > maxKeyBytes {
+		return nil, problem(http.StatusBadRequest, "the client's identity exceeds %d bytes", maxKeyBytes)
 	}
 	var err error
 	limit := m.config.MaxRequestBytes

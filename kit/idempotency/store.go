@@ -51,7 +51,7 @@ func headerColumn(req *request, resp *response) string {
 	return sqlutil.Literal(string(text))
 }
 
-// dropSharedCookies removes the cookies of a request without a scope, since a replay may go to another client.
+// dropSharedCookies removes the cookies of a request with the empty scope, since a replay may go to another client.
 func (req *request) dropSharedCookies(header http.Header) {
 	if req.scope == "" {
 		maps.DeleteFunc(header, func(name string, _ []string) bool { return strings.EqualFold(name, cookieHeader) })

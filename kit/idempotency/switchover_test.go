@@ -14,7 +14,7 @@ func TestRequestsLeaveAReadOnlyConnection(t *testing.T) {
 	db := kittest.DB(t, idempotency.CreateTables)
 	db.SetMaxOpenConns(1)
 	kittest.Exec(t, db, "SET SESSION TRANSACTION READ ONLY")
-	keys, err := idempotency.New(idempotency.Config{DB: db})
+	keys, err := idempotency.New(idempotency.Config{DB: db, Scope: anyone})
 	kittest.Must(t, err)
 
 	post := func() int {
