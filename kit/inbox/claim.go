@@ -9,6 +9,7 @@ import (
 	"github.com/IBM/sarama"
 
 	"outbox-relay/kit/internal/delay"
+	"outbox-relay/kit/internal/sqlutil"
 	"outbox-relay/kit/internal/txn"
 )
 
@@ -21,7 +22,7 @@ type worker struct {
 	db       *txn.Lease
 	stage    int             // 0 for the original topics and n for the nth retry topic
 	claimed  context.Context // ends with the session, or when the partition is revoked
-	deadKeys deadKeys        // nil without ParkKeys
+	deadKeys deadKeys        // nil unless keys are parked
 }
 
 func (c member) ConsumeClaim(session sarama.ConsumerGroupSession, claim sarama.ConsumerGroupClaim) error {
@@ -89,8 +90,15 @@ func (w *worker) prepare(session sarama.ConsumerGroupSession, claim sarama.Consu
 			session.ResetOffset(s.topic, s.partition, s.next, "")
 		}
 	}
-	if w.config.ParkKeys {
-		w.deadKeys, err = w.loadDeadKeys(w.claimed, claim.Topic())
+	if !w.config.parksKeys() {
+		return nil
+	}
+
+	// A consumer whose handler never fails can run with only the table inbox_events, or with only INSERT on it.
+	w.deadKeys, err = w.loadDeadKeys(w.claimed, claim.Topic())
+	if sqlutil.IsUnavailable(err) && !w.config.ParkKeys {
+		w.log.Warn("cannot read inbox_dead_letters, so no key is parked behind an earlier dead letter", "error", err)
+		return nil
 	}
 	return err
 }
@@ -171,7 +179,7 @@ func (w *worker) setAside(ctx context.Context, m *Message, subject string, cause
 	if err != nil {
 		return err
 	}
-	if w.config.ParkKeys {
+	if w.config.parksKeys() {
 		w.deadKeys.add(m)
 	}
 	log.Warn("message set aside", "outcome", outcome, "error", cause)

@@ -54,9 +54,14 @@ type Config struct {
 	// DeadLetterTopic takes the messages that still fail. Empty means the table inbox_dead_letters, which also takes
 	// those that are too large for a retry or dead-letter topic.
 	DeadLetterTopic string
-	// ParkKeys keeps the order of a key across a dead letter. Later records with the same topic and key become dead
-	// letters without being tried, and Redrive applies them in order. It excludes RetryTopics and DeadLetterTopic.
-	// The commands and replies of sagas are never parked, and nothing is parked behind them.
+	// AllowOvertaking lets later records pass a dead letter of their key, as they always do with RetryTopics or a
+	// DeadLetterTopic.
+	//
+	// By default, the consumer keeps the order of a key: later records with the same topic and key are parked. They
+	// become dead letters without being tried, and Redrive applies them in order. The commands and replies of sagas are
+	// never parked, and nothing is parked behind them.
+	AllowOvertaking bool
+	// ParkKeys insists on the default order. New then refuses RetryTopics, DeadLetterTopic and AllowOvertaking.
 	ParkKeys bool
 
 	// Observe, if set, is called after each outcome and before the offset moves, concurrently for different partitions.
@@ -91,6 +96,8 @@ func (c *Config) validate() error {
 		return errors.New("Attempts must not be negative")
 	case c.ParkKeys && (len(c.RetryTopics) > 0 || c.DeadLetterTopic != ""):
 		return errors.New("ParkKeys keeps the order in the table inbox_dead_letters; remove RetryTopics and DeadLetterTopic")
+	case c.ParkKeys && c.AllowOvertaking:
+		return errors.New("ParkKeys and AllowOvertaking contradict each other; remove one")
 	}
 	for _, broker := range c.Brokers {
 		if _, port, err := net.SplitHostPort(broker); err != nil || port == "" {
@@ -150,6 +157,11 @@ func (c *Config) setDefaults() {
 	kafka.Producer.Return.Errors = true
 	kafka.Producer.MaxMessageBytes = int(sarama.MaxRequestSize) - 1<<20 // the topic's own limit decides
 	c.Kafka = kafka
+}
+
+// parksKeys reports whether later records wait behind a dead letter of their key. Only the table can keep that order.
+func (c *Config) parksKeys() bool {
+	return !c.AllowOvertaking && len(c.RetryTopics) == 0 && c.DeadLetterTopic == ""
 }
 
 func (c *Config) subscriptions() []string {

@@ -96,6 +96,7 @@ func TestOffsetWaitsForTheDeadLetter(t *testing.T) {
 func TestRecordsWithoutAValidIDAreEachKept(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, "", "", strings.Repeat("x", 256), "bad", "bad")
+	f.AllowOvertaking = true // the records share a key, and each is to be tried
 	f.failOn("bad", 2, inbox.Permanent(io.EOF))
 	stop := f.start()
 	f.awaitLag(0)

@@ -82,7 +82,7 @@ func (c *Consumer) redriveTable(ctx context.Context, result *RedriveResult) erro
 		return err
 	}
 	last := current
-	if c.config.ParkKeys {
+	if c.config.parksKeys() {
 		last = math.MaxInt64 // a busy key is free only once the events that are parked meanwhile are applied too
 	}
 	return c.readTable(ctx, fmt.Sprint("id <= ", last), func(id int64, letter DeadLetter) error {

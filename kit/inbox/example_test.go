@@ -106,7 +106,7 @@ func Example_parking() {
 	defer stop()
 
 	consumer, err := inbox.New(inbox.Config{
-		Name: "mailer", DB: db, Brokers: brokers, Topics: []string{topic}, ParkKeys: true,
+		Name: "mailer", DB: db, Brokers: brokers, Topics: []string{topic},
 		Handler: func(_ context.Context, _ *sql.Tx, m *inbox.Message) error {
 			if m.ID == "created" {
 				return inbox.Permanent(errors.New("invalid address"))

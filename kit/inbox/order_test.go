@@ -46,7 +46,6 @@ func (f *fixture) letters() (events string, ids []string) {
 func TestParkedKeyIsRedrivenInOrder(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
-	f.ParkKeys = true
 	f.failOn("a2", 2, inbox.Permanent(io.EOF))
 	f.produce("a1", "a2", "a3", "b1")
 	stop := f.start()
@@ -73,9 +72,71 @@ func TestParkedKeyIsRedrivenInOrder(t *testing.T) {
 	f.awaitLag(0)
 	kittest.Equal(t, kittest.Effects(t, f.DB), "a1 b1 a2 a3 a4 a5 a6")
 
-	f.DeadLetterTopic = "letters"
+	f.ParkKeys, f.DeadLetterTopic = true, "letters"
 	_, err := inbox.New(f.Config)
 	kittest.Refused(t, err, "remove RetryTopics and DeadLetterTopic")
+
+	f.DeadLetterTopic, f.AllowOvertaking = "", true
+	_, err = inbox.New(f.Config)
+	kittest.Refused(t, err, "contradict")
+}
+
+func TestLaterEventsOvertakeADeadLetterOnlyByChoice(t *testing.T) {
+	t.Parallel()
+	for name, choose := range map[string]func(*fixture){
+		"AllowOvertaking": func(f *fixture) { f.AllowOvertaking = true },
+		"DeadLetterTopic": func(f *fixture) { _, f.DeadLetterTopic = kittest.Topic(f.t) },
+		"RetryTopics": func(f *fixture) {
+			_, topic := kittest.Topic(f.t)
+			f.RetryTopics = []inbox.RetryTopic{{Topic: topic, Delay: time.Second}}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			f := newFixture(t)
+			choose(f)
+			f.failOn("a1", 1, inbox.Permanent(io.EOF))
+			f.produce("a1", "a2")
+			f.start()
+			f.awaitLag(0)
+			kittest.Equal(t, kittest.Effects(t, f.DB), "a2")
+		})
+	}
+}
+
+func TestADiscardReleasesItsKeyWhileAnEarlierDeadLetterIsPending(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	f.fail = func(m *inbox.Message) error {
+		if strings.HasSuffix(m.ID, "1") {
+			return inbox.Permanent(io.EOF)
+		}
+		return nil
+	}
+	f.produce("a1", "b1", "c1", "a2", "c2")
+	f.start()
+	f.awaitLag(0)
+	_, ids := f.letters()
+	_, err := f.consumer().Discard(t.Context(), ids[1], ids[2])
+	kittest.Must(t, err)
+
+	// Key b is free at once. Key c keeps its order until Redrive has applied the event that is already parked.
+	f.produce("b2", "c3")
+	f.awaitLag(0)
+	kittest.Equal(t, kittest.Effects(t, f.DB), "b2")
+	f.redrive(inbox.RedriveResult{Resolved: 2, Failed: 2})
+	kittest.Equal(t, kittest.Effects(t, f.DB), "b2 c2 c3")
+	events, _ := f.letters()
+	kittest.Equal(t, events, "a1 [a2]")
+}
+
+func TestAConsumerWithoutTheTableOfDeadLettersStillStarts(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	kittest.Exec(t, f.DB, "DROP TABLE inbox_dead_letters")
+	f.produce("a1")
+	f.start()
+	f.await(inbox.Applied, 1)
 }
 
 func TestDiscardKeepsTheOtherDeadLetters(t *testing.T) {

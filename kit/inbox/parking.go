@@ -78,7 +78,7 @@ func (c *Consumer) isDuplicate(ctx context.Context, tx *sql.Tx, m *Message) (kno
 
 // waitsBehindAnother reports whether the dead letter with this id must wait for an earlier one.
 func (c *Consumer) waitsBehindAnother(ctx context.Context, id int64, m *Message) (waits bool, err error) {
-	if !c.config.ParkKeys || len(m.Key) == 0 || belongsToSaga(m) {
+	if !c.config.parksKeys() || len(m.Key) == 0 || belongsToSaga(m) {
 		return false, nil
 	}
 	err = txn.Read(ctx, c.config.DB, func(tx *sql.Tx) error {

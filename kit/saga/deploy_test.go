@@ -391,7 +391,7 @@ func TestParkedKeysDoNotBlockASaga(t *testing.T) {
 			return nil, fmt.Errorf("failure-%d", failures.Add(1))
 		},
 	}
-	relay := d.consume(inbox.Config{ParkKeys: true})
+	relay := d.consume(inbox.Config{})
 	d.start("1")
 	d.relayUntil(relay, deadLetters, "failure-5")
 	relay(keyed("before", "Good", nil)) // the command's dead letter holds no key

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -52,6 +53,33 @@ func testKitTables(t *testing.T, released *build) {
 		idempotency.CreateTables(ctx, db), saga.CreateTables(ctx, db)))
 }
 
+// Two defaults differ from those of 445f7600 on purpose, and the changelog has an upgrade step for each. A program
+// written for that release still compiles, and continues with that release's tables.
+func TestTheKitsIntendedBreaks(t *testing.T) {
+	t.Parallel()
+	if !slices.Contains(releases, eleventh) {
+		t.Skip("this run does not include " + eleventh.name)
+	}
+	m, k := sandbox.SharedMySQL(t), sandbox.SharedKafka(t)
+	dsn := m.RootDSN(m.NewDatabase(t))
+
+	for _, c := range []struct {
+		build *build
+		want  string
+	}{
+		{eleventh, "needs a scope: false\nnext: applied\n"},
+		{current, "needs a scope: true\nnext: parked\n"},
+	} {
+		topic := k.NewTopic(t, 1, nil)
+		for _, id := range []string{"bad", "next"} {
+			produce(t, topic, relaytest.Message{
+				Key: []byte("k"), Value: []byte("{}"), Headers: []relaytest.Header{{Key: outbox.HeaderID, Value: []byte(id)}},
+			})
+		}
+		kittest.Equal(t, runProgram(t, c.build, "kitdefaults", dsn, k.Addrs()[0], topic), c.want)
+	}
+}
+
 // The release applies version 5 of one key, and parks the second event of another after a dead letter.
 func TestKitVersionsAndParkedKeys(t *testing.T) {
 	t.Parallel()
@@ -73,7 +101,7 @@ func testKitVersionsAndParkedKeys(t *testing.T, released *build) {
 
 	var handled, listed string
 	c, err := inbox.New(inbox.Config{
-		Name: "search", DB: m.DB(t, name), Brokers: k.Addrs(), Topics: []string{topic}, ParkKeys: true,
+		Name: "search", DB: m.DB(t, name), Brokers: k.Addrs(), Topics: []string{topic},
 		Version: func(m *inbox.Message) (string, int64, error) {
 			version, err := strconv.ParseInt(string(m.Value), 10, 64)
 			return string(m.Key), version, err

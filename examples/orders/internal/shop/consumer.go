@@ -16,7 +16,7 @@ import (
 func (s *service) setUpConsumer() error {
 	config := s.consumerConfig(s.dispatch)
 	if s.Role == Shipping { // it keeps copies of orders
-		config.ParkKeys, config.Version = true, orderVersion
+		config.Version = orderVersion
 	}
 	s.pruners = append(s.pruners, func(ctx context.Context, age time.Duration) (int64, error) {
 		return saga.PruneBarriers(ctx, s.db, age)
