@@ -29,7 +29,7 @@ func TestARowThatBypassesTheBinlogIsReportedByDefault(t *testing.T) {
 func TestTheDefaultAuditDoesNotKeepRowsThatItCannotCheck(t *testing.T) {
 	t.Parallel()
 	s := &auditSite{markSite: newPollSite(t, defaultAudit())}
-	s.exec(randomIDs)
+	s.exec(randomIDs + ", ADD KEY (status, created_at)")
 	s.options.RuleConfig = ", after_publish: {action: mark, retention: 1s}"
 	s.run()
 

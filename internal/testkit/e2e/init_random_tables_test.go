@@ -306,7 +306,7 @@ kafka: {brokers: [%s], linger: %s}, checkpoint: {path: %s/checkpoint, interval: 
 		}
 	}
 	if t.action == "delete" || t.retention != "" {
-		delete(file, "audit") // deleting would wait for it, and for ever in a table that it does not cover
+		file["audit"] = section{"enabled": false} // deleting would wait for it
 	}
 	if source["password"] = "relay"; t.mode == "poll" {
 		source["poll"] = section{"interval": "50ms"}

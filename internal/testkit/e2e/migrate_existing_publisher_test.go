@@ -79,7 +79,7 @@ func TestSentRowsAreNotPendingUnderAPromptDelete(t *testing.T) {
 	s := newWorkerSite(t, manualsWorker(manySent, false))
 	s.draft()
 	s.rule()["after_publish"] = map[string]any{"action": "delete"}
-	delete(s.config, "audit")
+	s.config["audit"] = map[string]any{"enabled": false}
 	s.relay = start(t, s.Site, e2e.RelayOptions{Config: s.configText()})
 	noProblem(t, s.relay)
 
