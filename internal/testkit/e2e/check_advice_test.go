@@ -37,7 +37,10 @@ func TestCheckSaysOnceWhatARunWouldMeet(t *testing.T) {
 		times int
 	}{
 		{"own start position", nil, 0, "has already passed transactions", 0},
-		{"too few brokers", topics("-new", "kafka.create_topics.enabled=true"), 1, "replication_factor 3 on 1", 1},
+		{
+			"too few brokers", topics("-new", "kafka.create_topics.enabled=true", "kafka.create_topics.replication_factor=3"),
+			1, "replication_factor 3 on 1", 1,
+		},
 		{"missing certificate", []string{"http.tls.cert=absent.pem", "http.tls.key=absent.key"}, 1, "absent.pem", 1},
 		{"port of another relay", []string{"name=other", "checkpoint.path=" + s.Dir + "/other"}, 1, "is in use", 1},
 		{"layout of Debezium", table("events"), 1, "preset: debezium", 1},
