@@ -105,7 +105,8 @@ func leastRightsAreEnough(t *testing.T, m *sandbox.MySQL, s *site, inTable []str
 	}
 	delete(states, "source.start")
 	for name, state := range states {
-		if state != "ok" && !strings.HasPrefix(name, "broker") && name != "topics" && name != "binlog_row_metadata" {
+		needsKafka := strings.HasPrefix(name, "broker") || name == "topics" || name == "reading" // none is running
+		if state != "ok" && !needsKafka && name != "binlog_row_metadata" {
 			t.Errorf("check: %s is %s", name, state)
 		}
 	}
