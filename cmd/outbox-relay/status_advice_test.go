@@ -33,9 +33,11 @@ func TestAPastedSkipOfAnOversizedRowReportsTheLostValue(t *testing.T) {
 	mysqlExec(t, sandbox.SharedMySQL(t), insert)
 	s.awaitReadyz(r, 503, "halted")
 	status := s.exits(1, "status")
-	for _, part := range []string{"Halted at", s.table, "too_large", "--give-up --config", "--give-up --all"} {
+	for _, part := range []string{"Halted at", "too_large", "--give-up --config", "--give-up --all"} {
 		wantCount(t, status, part, 1)
 	}
+	beforeAudit, _, _ := strings.Cut(status, "\naudit ") // the audit lists the table too
+	wantCount(t, beforeAudit, s.table, 1)
 	wantCount(t, status, "password", 0)
 	_, reason := s.get("/readyz")
 	wantCount(t, reason, "password", 0)
