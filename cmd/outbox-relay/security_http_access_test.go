@@ -4,9 +4,12 @@ import (
 	"fmt"
 	"net/http"
 	"os"
+	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
+	"outbox-relay/config"
 	"outbox-relay/internal/testkit/sandbox"
 )
 
@@ -76,4 +79,25 @@ func TestCommandsAndProbesWorkWithATokenAndTLS(t *testing.T) {
 	s.prints(exitConfiguration, "run"+secure, "http.token_file", "must hold one line")
 	s.prints(exitConfiguration, "run --set=http.tls.cert=cert", "needs cert and key")
 	s.prints(exitConfiguration, "run --set=http.tls.cert=cert --set=http.tls.key=token", "reading the certificate")
+}
+
+// A service has a private /var/tmp, so a token in such a spool directory would be hidden from root's commands.
+func TestTheTokenGoesBesideTheCheckpointBeforeAnyTemporaryDirectory(t *testing.T) {
+	t.Parallel()
+	working, err := os.Getwd()
+	sandbox.Require(t, err)
+	temporary := filepath.Clean(os.TempDir())
+	for _, c := range []struct {
+		checkpoint, spool string
+		want              []string
+	}{
+		{"relay.checkpoint", "", []string{working, temporary}},
+		{"/state/relay.checkpoint", "/var/tmp/spool", []string{"/state", "/var/tmp/spool", temporary}},
+	} {
+		cfg := config.Default()
+		cfg.Checkpoint.Path, cfg.Limits.SpoolDir = c.checkpoint, c.spool
+		if got := tokenDirs(cfg); !slices.Equal(got, c.want) {
+			t.Errorf("%+v: got %q", c, got)
+		}
+	}
 }
