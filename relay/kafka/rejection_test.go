@@ -112,7 +112,8 @@ func TestEveryRecordHasTheSameAbsoluteBounds(t *testing.T) {
 		for _, name := range []string{"t", "new"} { // the topic of the previous record takes a shorter path
 			p, _ := knownTopic(t, 1)
 			rec := &router.Record{Topic: name, TimestampMillis: c.millis, Partition: c.partition}
-			if bad := p.acceptLocked(rec, layoutOf(rec), entryTag{}); reasonOf(bad) != c.want || (bad == nil) != (c.want == "") {
+			bad := p.acceptLocked(rec, layoutOf(rec), entryTag{origin: p.originIndexLocked(rec)})
+			if reasonOf(bad) != c.want || (bad == nil) != (c.want == "") {
 				t.Errorf("%+v for topic %s: got %v", c, name, bad)
 			}
 		}
