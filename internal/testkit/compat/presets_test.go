@@ -50,7 +50,7 @@ func TestThePresetsChangeDuringASnapshot(t *testing.T) {
 		before := s.startDaemon(from, nil)
 		stopWriting := s.keepWriting(s.topic)
 		s.awaitStatus(string(before.Endpoint()), "the halt", func(status relay.Status) bool {
-			return len(status.Problems) > 0 && status.Problems[0].Code == problem.Halted
+			return len(status.Problems) > 0 && status.Problems[0].Code == problem.PoisonRow
 		})
 		must(t, before.StopCleanly(t.Context()))
 		if published := len(consume(t, s.topic)); published == 0 || published > 20 {
