@@ -198,8 +198,7 @@ type Table struct {
 type Snapshot struct {
 	// Where is a condition in SQL that a row has to meet; empty for all.
 	Where string `json:"Where" yaml:"where"`
-	// OrderBy names the column in whose order rows are published; empty for
-	// that of the primary key.
+	// OrderBy names the column in whose order rows are published. Its default is that of TablePolling.OrderBy.
 	OrderBy string `json:"OrderBy" yaml:"order_by"`
 	// Chunk is how many rows one statement reads at most.
 	Chunk int `json:"Chunk" yaml:"chunk"`
@@ -225,7 +224,8 @@ type Kafka struct {
 	Compression string `yaml:"compression" oneof:"none gzip snappy lz4 zstd"`
 	// Partitioner is murmur2, crc32 or fnv1a.
 	Partitioner string `yaml:"partitioner" oneof:"murmur2 crc32 fnv1a"`
-	// Timestamp is the time that a record carries unless its rule names a column: commit (also if empty) or publish.
+	// Timestamp is the time that a record carries unless its rule names a column: commit or publish. Empty means the
+	// commit time, or the time of publishing if the commit time is too old for the record's topic.
 	Timestamp string `yaml:"timestamp" oneof:"commit publish"`
 	// MaxRequestSize limits one produce request; 0 means the publisher's default.
 	MaxRequestSize Size `yaml:"max_request_size"`
@@ -242,7 +242,8 @@ type CreateTopics struct {
 	Enabled bool `yaml:"enabled"`
 	// ByBroker lets the broker's auto.create.topics.enable create missing topics.
 	ByBroker bool `yaml:"by_broker"`
-	// Partitions and ReplicationFactor may be -1 for the broker's default.
+	// Partitions and ReplicationFactor may be -1 for the broker's default. A ReplicationFactor of 0 means three, or one
+	// for each broker if there are fewer.
 	Partitions        int32 `yaml:"partitions"`
 	ReplicationFactor int16 `yaml:"replication_factor"`
 	// Configs are topic settings such as cleanup.policy.
@@ -337,7 +338,7 @@ func Default() *Config {
 			Compression:        "none",
 			Partitioner:        "murmur2",
 			TransactionTimeout: time.Minute,
-			CreateTopics:       CreateTopics{Partitions: 6, ReplicationFactor: 3},
+			CreateTopics:       CreateTopics{Partitions: 6},
 			TLS:                TLS{Mode: TLSDisabled},
 		},
 		Checkpoint: Checkpoint{

@@ -89,8 +89,8 @@ tables:
     # cloudevents publishes the outbox columns as CloudEvents 1.0.
     # none uses only the templates below.
     preset: outbox
-    # The table's own names for the preset's columns. headers: none leaves out the members of the column headers, and
-    # outbox_id: none the header that repeats the row's id.
+    # The table's own names for the preset's columns. Map headers to none to leave out the members of that column, and
+    # outbox_id to none to leave out the header that repeats the row's id.
     # columns: {aggregate_id: aggregateId}
     # Templates over columns, JSON paths and filters. They override the preset's. See docs/reference/templates.md.
     # topic: "outbox.event.{aggregate_type|topic}"
@@ -164,7 +164,7 @@ tables:
     # from: latest
     # snapshot:
     #   where: "status = 'PENDING'"             # an SQL condition; defaults to all rows
-    #   order_by: created_at                    # a column that never changes; defaults to the primary key
+    #   order_by: position                      # a column that never changes; defaults to the order of the inserts
     #   chunk: 10000                            # rows per SELECT
     # What happens to a row once Kafka has it. {action: delete, retention: 24h} suits most; see docs/run/cleanup.md.
     # after_publish:
@@ -190,7 +190,7 @@ tables:
     #   locked_by: locked_by                    # the owner of a claim
     #   locked_until: locked_until              # the end of a claim
     #   processing: PROCESSING                  # the status of a claimed row
-    #   order_by: created_at                    # the order of publishing; defaults to the primary key
+    #   order_by: position                      # the order of publishing; defaults to the order of the inserts
     #   time_zone: UTC                          # of DATETIME columns, in both modes; defaults to the server's
     # Overrides the top-level poison section.
     # poison: {policy: halt}
@@ -209,8 +209,9 @@ kafka:
   # compression: none
   # murmur2 (Java clients), crc32 (librdkafka) or fnv1a (sarama)
   # partitioner: murmur2
-  # The record timestamp: commit or publish. Use publish if a backlog can be older than a topic's retention.
-  # timestamp: commit
+  # A record has its commit time, or the current time if it is too old for its topic. Set commit or publish to
+  # always use one of the two. With commit, Kafka may delete an old backlog before consumers read it.
+  # timestamp: ""
   # Limits one produce request (64KiB to 100MiB). Set it if the brokers have a low socket.request.max.bytes.
   # 0 suits Kafka's default.
   # max_request_size: 0
@@ -223,7 +224,8 @@ kafka:
     # Create missing topics with the settings below. -1 means the broker's default.
     enabled: false
     # partitions: 6
-    # replication_factor: 3
+    # 0 means three replicas, or one for each broker if there are fewer. Three come with min.insync.replicas=2.
+    # replication_factor: 0
     # configs: {cleanup.policy: delete}
     # Let the broker create missing topics (auto.create.topics.enable).
     # by_broker: false

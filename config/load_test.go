@@ -57,7 +57,7 @@ func TestDefaults(t *testing.T) {
 		}},
 		Kafka: config.Kafka{
 			Brokers: []string{"k1:9092"}, Delivery: "at-least-once", Compression: "none", Partitioner: "murmur2",
-			TransactionTimeout: time.Minute, CreateTopics: config.CreateTopics{Partitions: 6, ReplicationFactor: 3},
+			TransactionTimeout: time.Minute, CreateTopics: config.CreateTopics{Partitions: 6},
 			TLS: config.TLS{Mode: "disabled"},
 		},
 		Checkpoint: config.Checkpoint{

@@ -55,7 +55,7 @@ func TestExampleDefaultsAreTheDefaults(t *testing.T) {
 	notDefaults := []string{"ca", "cert", "key", "address", "timestamp", "time_zone", "partition", "debezium", "cloudevents", "when", "from", "configs", "sasl", "mechanism", "user", "password", "password_file", "password_command", "spool_dir"}
 	notDefaults = append(notDefaults, "allow_statement_writes", "assume_columns", "auth", "client_id",
 		"keystore", "keystore_password_file", "truststore", "truststore_password_file",
-		"when_not", "columns", "partition_key", "position", "mode", "token_file", "binlog_dir")
+		"when_not", "columns", "partition_key", "position", "mode", "token_file", "binlog_dir", "value", "headers")
 	var b strings.Builder
 	changed := 0
 	for line := range strings.SplitSeq(string(config.Example()), "\n") {
@@ -66,6 +66,7 @@ func TestExampleDefaultsAreTheDefaults(t *testing.T) {
 			for _, one := range notDefaults {
 				skip = skip || key == one
 			}
+			skip = skip || strings.HasPrefix(rest, `topic: "outbox.event.`) // the preset's, for which the key is empty
 			if !skip {
 				line = line[:len(line)-len(rest)-2] + rest
 				changed++

@@ -74,7 +74,11 @@ func poisonSamples(t *testing.T, s *golden.Section) {
 		{title: "The key is NULL", column: "aggregate_id", value: "NULL"},
 		{title: "The payload is NULL", column: "payload", value: "NULL"},
 		{title: "The topic is NULL", column: "aggregate_type", value: "NULL"},
-		{title: "The topic's name is invalid", column: "aggregate_type", value: "sales order"},
+		{
+			title: "The topic's name is invalid", column: "aggregate_type", value: "sales order",
+			rule: router.Rule{Topic: "outbox.event.{aggregate_type}"},
+		},
+		{title: "The topic's name would lose a letter", column: "aggregate_type", value: "Bestätigung"},
 		{title: "No rule matches", rule: router.Rule{When: map[string][]string{"event_type": {"paid"}}}},
 		{title: "The row exceeds limits.row", meta: router.Meta{Size: 20 << 20, Limit: 16 << 20}},
 		{

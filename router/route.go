@@ -390,14 +390,19 @@ func (w *writer) header(h *boundHeader) {
 		w.spread(h)
 		return
 	}
+
+	// The default preset has the id in up to two headers. Sharing those bytes with rec.ID saves decoding the column again.
+	isID := h.value.bare && h.value.parts[0].column == w.binding.id
+	if isID && w.rec.ID != nil {
+		w.rec.Headers = append(w.rec.Headers, Header{Key: h.name, Value: w.rec.ID})
+		return
+	}
 	m, ok := w.render(h.field, &h.value)
 	if !ok {
 		return
 	}
 	w.addHeader(h.name, m)
-
-	// The default preset has the id in a header. Sharing those bytes saves decoding the column twice.
-	if h.value.bare && h.value.parts[0].column == w.binding.id {
+	if isID {
 		w.rec.ID = cut(w.rec.buf, m)
 	}
 }

@@ -101,23 +101,25 @@ func TestTheHelmPairIsTheChecklistWithOneSecret(t *testing.T) {
 	}
 }
 
-func TestRulesToCopyKeepTheRecommendedHeadersAndFilter(t *testing.T) {
+func TestRulesToCopyRepeatNoDefaultAndKeepTheFilter(t *testing.T) {
 	t.Parallel()
 	examples := []string{string(config.Example()), readPage(t, "deploy/compose/outbox-relay.yaml")}
-	page, _, _ := strings.Cut(readPage(t, "docs/build/rules.md"), "### From a list") // that section shows only from
-	for _, text := range append(examples, codeBlocks(page, "yaml")...) {
+	for _, text := range append(examples, codeBlocks(readPage(t, "docs/build/rules.md"), "yaml")...) {
 		var file struct {
 			Tables []struct {
-				Table, Topic string
-				Headers      []config.Header
+				Table, Preset, Topic string
+				Headers              []config.Header
 			}
 		}
 		sandbox.Require(t, yaml.Unmarshal([]byte(text), &file))
 
 		for _, rule := range file.Tables {
-			unfiltered := rule.Topic == "" || strings.Contains(rule.Topic, "{aggregate_type}")
-			if unfiltered || !slices.Contains(rule.Headers, config.Header{Name: "*", Value: "{headers}"}) {
-				t.Errorf("%+v lacks the headers column or the filter |topic", rule)
+			spreads := slices.Contains(rule.Headers, config.Header{Name: "*", Value: "{headers}"})
+			if spreads != (rule.Preset == config.PresetNone) {
+				t.Errorf("%+v leaves out the headers column, or repeats its preset", rule)
+			}
+			if strings.Contains(rule.Topic, "{aggregate_type}") || rule.Topic == "outbox.event.{aggregate_type|topic}" {
+				t.Errorf("%+v has a topic without the filter, or repeats its preset", rule)
 			}
 		}
 	}

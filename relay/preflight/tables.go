@@ -219,7 +219,7 @@ func (q *source) snapshot(ctx context.Context) {
 		case !f.Ordered:
 			q.addFor(id, Warning, "the table's rows are published in the order of %s, which is not AUTO_INCREMENT "+
 				"and may differ from commit order", strings.Join(f.Key, ", ")).
-				do("set snapshot.order_by to a column that follows commit order")
+				do("add an AUTO_INCREMENT column, or set snapshot.order_by to a column that follows commit order")
 		default:
 			q.addFor(id, OK, "the table's rows are read in the order of %s", strings.Join(f.Key, ", "))
 		}

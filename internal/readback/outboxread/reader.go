@@ -98,7 +98,7 @@ var ErrPurged = errors.New("the binlog does not go back to --since")
 // Table has the settings with which one outbox table is read.
 type Table struct {
 	Name      binlog.TableName
-	OrderBy   string // the column in snapshot.order_by; empty to read in key order
+	OrderBy   string // the column in order_by; if it is empty, Scan decides the order
 	JSONTypes bool   // look up the types of ambiguous JSON values; see snapshot.Table
 	// CreatedAt and Timestamp name the columns that can supply a row's time. Timestamp is the rule's timestamp column,
 	// which is used if the table has no usable CreatedAt column.

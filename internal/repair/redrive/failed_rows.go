@@ -365,7 +365,12 @@ func (o *Outbox) findCandidateRows(
 			routers = append(routers, failedRowRouter{Outbox: o, routes: routes})
 		}
 		if err := o.Rows.Each(ctx, table, func(row *afterpublish.FailedRow) error {
-			return addCandidate(ctx, routers, row, all, rows)
+			candidate, f, err := candidateFor(ctx, routers, row, all)
+			if candidate != nil {
+				candidate.version = row.Version()
+				rows[f] = append(rows[f], *candidate)
+			}
+			return err
 		}); err != nil {
 			return nil, nil, err
 		}
@@ -373,26 +378,23 @@ func (o *Outbox) findCandidateRows(
 	return rows, searched, nil
 }
 
-// addCandidate adds a row to rows if it has the fingerprint of a dead letter. The first of routers has today's rules.
-// Earlier rules count only if a dead letter also has their headers, and they are skipped if they no longer fit the
-// table.
-func addCandidate(
+// candidateFor returns a row's candidateRow and fingerprint, or nil if no dead letter has that fingerprint. The first of
+// routers has today's rules. Earlier rules count only if a dead letter also has their headers, and they are skipped if
+// they no longer fit the table.
+func candidateFor(
 	ctx context.Context, routers []failedRowRouter, row *afterpublish.FailedRow, all deadLetterIndex,
-	rows map[fingerprint][]candidateRow,
-) error {
-	var chosen *candidateRow
-	var chosenFor fingerprint
+) (chosen *candidateRow, chosenFor fingerprint, _ error) {
 	for n := range routers {
 		fingerprints, err := routers[n].possibleFingerprints(ctx, row)
 		if err != nil && n == 0 {
-			return err
+			return nil, fingerprint{}, err
 		}
 		i := slices.IndexFunc(fingerprints, func(f fingerprint) bool { return all[f] != nil })
 		if i < 0 {
 			continue
 		}
 
-		candidate := routers[n].newCandidate(row)
+		candidate := routers[n].newCandidate()
 		matches := slices.ContainsFunc(all[fingerprints[i]], candidate.matches)
 		if matches || n == 0 {
 			chosen, chosenFor = &candidate, fingerprints[i]
@@ -401,11 +403,7 @@ func addCandidate(
 			break
 		}
 	}
-
-	if chosen != nil {
-		rows[chosenFor] = append(rows[chosenFor], *chosen)
-	}
-	return nil
+	return chosen, chosenFor, nil
 }
 
 // madeUpRowNumber stands in for a row's number within its transaction, which the table does not store.
@@ -496,10 +494,10 @@ func (r *failedRowRouter) possibleFingerprints(
 	return fingerprints, nil
 }
 
-// newCandidate returns the candidateRow for the row that was last passed to possibleFingerprints. The required headers
-// are those that do not depend on the row's transaction. A header that needs a column which marking has overwritten is
-// absent from the rebuilt record, so a dead letter with that header never matches.
-func (r *failedRowRouter) newCandidate(row *afterpublish.FailedRow) candidateRow {
+// newCandidate returns the candidateRow, without its version, for the row that was last passed to possibleFingerprints.
+// The required headers are those that do not depend on the row's transaction. A header that needs a column which
+// marking has overwritten is absent from the rebuilt record, so a dead letter with that header never matches.
+func (r *failedRowRouter) newCandidate() candidateRow {
 	// Route the row with another position, commit time and row number than r.rec. Only the headers that are equal in both
 	// records are required.
 	_, _ = r.router.Route(r.binding, r.cells,
@@ -511,7 +509,6 @@ func (r *failedRowRouter) newCandidate(row *afterpublish.FailedRow) candidateRow
 
 	return candidateRow{
 		timestamp:       timestamp,
-		version:         row.Version(),
 		requiredHeaders: slices.DeleteFunc(hashHeaders(&r.rec), hashHeaders(&r.comparisonRec).isMissing),
 		allowedHeaders:  append(headerNames(&r.rec), headerNames(&r.comparisonRec)...),
 	}

@@ -85,10 +85,9 @@ func TestAFailedRowMatchesADeadLetterOfEarlierRules(t *testing.T) {
 		for _, value := range c.headers {
 			routers = append(routers, withHeader(value))
 		}
-		rows := map[fingerprint][]candidateRow{}
-		err := addCandidate(t.Context(), routers, row, deadLetterIndex{own: {letter}}, rows)
-		if err != nil || len(rows[own]) != 1 || rows[own][0].matches(letter) != c.matches {
-			t.Errorf("%s: got %+v and %v", name, rows, err)
+		got, f, err := candidateFor(t.Context(), routers, row, deadLetterIndex{own: {letter}})
+		if err != nil || f != own || got.matches(letter) != c.matches {
+			t.Errorf("%s: got %+v and %v", name, got, err)
 		}
 	}
 }
