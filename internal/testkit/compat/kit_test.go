@@ -73,7 +73,8 @@ func TestTheKitsIntendedBreaks(t *testing.T) {
 		topic := k.NewTopic(t, 1, nil)
 		for _, id := range []string{"bad", "next"} {
 			produce(t, topic, relaytest.Message{
-				Key: []byte("k"), Value: []byte("{}"), Headers: []relaytest.Header{{Key: outbox.HeaderID, Value: []byte(id)}},
+				Key: []byte("k"), Value: []byte("{}"),
+				Headers: []relaytest.Header{{Key: outbox.HeaderID, Value: []byte(id)}},
 			})
 		}
 		kittest.Equal(t, runProgram(t, c.build, "kitdefaults", dsn, k.Addrs()[0], topic), c.want)

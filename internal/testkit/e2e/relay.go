@@ -197,8 +197,8 @@ func (s *Site) config(o RelayOptions) string {
 }
 
 // auditOnlyIfNamed turns the audit off in top-level YAML that has no audit section. Most tests of a site count the
-// relay's connections or statements, wait for deletes, or lose rows on purpose to test another detector. A second reader
-// would change what they observe. "audit: {}" selects the relay's default.
+// relay's connections or statements, wait for deletes, or lose rows on purpose to test another detector. A second
+// reader would change what they observe. "audit: {}" selects the relay's default.
 func auditOnlyIfNamed(config string) string {
 	if strings.Contains("\n"+config, "\naudit:") {
 		return config
