@@ -56,7 +56,7 @@ func TestTutorial(t *testing.T) {
 
 	// The commands that the stack prints work too.
 	printed := func(pattern string) string { return regexp.MustCompile(pattern).FindString(r.output.String()) }
-	r.enter(`sed -i.old 's/topic: .outbox.event.*/topic: edited/' outbox-relay.yaml`)
+	r.enter(`sed -i.old 's/- table: .*/- {table: shop.outbox_events, topic: edited}/' outbox-relay.yaml`)
 	r.enter(printed(`kill -HUP \d+`))
 	r.enter("until grep -q reloaded outbox-relay.log; do sleep 0.1; done; cd -")
 	r.enter(printed(`bin/dev/\d+/mysql -e "[^"]+"`))
