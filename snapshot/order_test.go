@@ -9,6 +9,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/snapshot"
 )
 
@@ -34,6 +35,28 @@ func TestARandomKeyDoesNotShuffleTheRows(t *testing.T) {
 		if got := texts(rows); len(got) != 40 || !slices.Equal(got, want) {
 			t.Errorf("%s: got %v, want %v", table, got, want)
 		}
+	}
+}
+
+// The server is the test's own, because its counters are global. MySQL 9.7 does not sort such rows in any case.
+//
+//tier:long
+func TestRowsWithoutATimeAreNotSortedForEachChunk(t *testing.T) {
+	t.Parallel()
+	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{Version: "8.4"})
+	b := newBenchOn(t, m, "CREATE TABLE t ("+randomKey+", KEY (created_at))",
+		"INSERT INTO t (id, v) WITH RECURSIVE s AS (SELECT 0 AS i UNION ALL SELECT i + 1 FROM s WHERE i < 99) "+
+			"SELECT LEFT(SHA2(a.i * 100 + b.i, 256), 36), a.i * 100 + b.i FROM s a, s b", "ANALYZE TABLE t")
+	read := func() (n int) {
+		sandbox.Require(t, b.db.QueryRowContext(b.ctx, "SHOW GLOBAL STATUS LIKE 'Handler_read_next'").Scan(new(string), &n))
+		return n
+	}
+	want, before := b.column("SELECT v FROM t ORDER BY id"), read()
+
+	rows, _ := b.all(snapshot.Table{Name: b.name("t"), Chunk: 500}, "v")
+	// Sorting the remaining rows for each of 20 chunks would read over 100,000.
+	if n := read() - before; n > 50_000 || !slices.Equal(texts(rows), want) {
+		t.Errorf("got %d rows, for which the server has read %d", len(rows), n)
 	}
 }
 

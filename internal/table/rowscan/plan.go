@@ -47,6 +47,7 @@ type Plan struct {
 	index       string // that statements use; empty if none has the order of the key
 	uniqueIndex string
 	partition   string // the only one that is read, if any
+	firstIsNull bool   // see amongNulls
 
 	described *catalog.Table
 }

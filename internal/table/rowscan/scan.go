@@ -161,6 +161,9 @@ func (s *Scan) selectInWindow(ctx context.Context, c *mysqlconn.Conn, q Query) (
 	if w.whole {
 		q.Limit = min(q.Limit, w.pace.rows())
 	}
+	if window.allNull {
+		return s.selectChunk(ctx, c, w.Plan.amongNulls(), q)
+	}
 	return s.selectChunk(ctx, c, w.Plan, q)
 }
 

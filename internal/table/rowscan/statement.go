@@ -54,7 +54,18 @@ func (p *Plan) keyList() string {
 // order sorts by the key. The server sorts ENUM and SET by their numbers.
 func (p *Plan) order(direction string) string {
 	term := func(k keyColumn) string { return sqlname.Quote(k.Name) + direction }
+	if p.firstIsNull {
+		return " ORDER BY " + quote.Join(p.key[1:], ", ", term)
+	}
 	return " ORDER BY " + quote.Join(p.key, ", ", term)
+}
+
+// amongNulls returns a copy of p for rows in which the first column of the key is NULL. It leaves that column out of
+// ORDER BY. With it, MySQL 8.4 does not see that the index has the order, and sorts the remaining rows for each chunk.
+func (p *Plan) amongNulls() *Plan {
+	other := *p
+	other.firstIsNull = true
+	return &other
 }
 
 // lastKey returns the key of the table's last row, or nil if it is empty. The plan must have an index.

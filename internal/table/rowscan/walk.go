@@ -42,6 +42,7 @@ type extent struct {
 type Window struct {
 	plan       *Plan
 	conditions []string
+	allNull    bool // the first column of the key is NULL in all of its rows
 }
 
 // From returns the FROM and WHERE clauses for the rows of the window that meet some more conditions.
@@ -92,7 +93,7 @@ func (w *Walk) attempt(c *mysqlconn.Conn, work func() error) error {
 
 // window returns what remains of the current window.
 func (w *Walk) window(ctx context.Context, c *mysqlconn.Conn) (Window, error) {
-	if err := w.Meter.estimate(ctx, c, Window{w.Plan, w.Bounds}); err != nil {
+	if err := w.Meter.estimate(ctx, c, Window{plan: w.Plan, conditions: w.Bounds}); err != nil {
 		return Window{}, err
 	}
 	if err := w.planMixed(ctx, c); err != nil {
@@ -120,7 +121,8 @@ func (w *Walk) window(ctx context.Context, c *mysqlconn.Conn) (Window, error) {
 
 func (w *Walk) between(until json.RawMessage) (Window, error) {
 	keys, err := w.Plan.Between(w.After, until)
-	return Window{w.Plan, slices.Concat(w.Bounds, keys)}, err
+	last, _ := bounds(w.Plan.key, until) // nil without an end
+	return Window{plan: w.Plan, conditions: slices.Concat(w.Bounds, keys), allNull: len(last) > 1 && last[0].null}, err
 }
 
 // keyAt returns the key of remaining row number n, counted from 1, or nil if fewer remain.
