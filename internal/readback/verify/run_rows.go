@@ -141,7 +141,7 @@ func (r *run) rowAdder(ctx context.Context) func(*outboxread.Row) error {
 	}
 }
 
-// explainSchedule lets a trace say until when a pending row waits, and reports whether the row is not due yet.
+// explainSchedule lets a trace say until when a pending row waits, and reports whether the row may not be due yet.
 func (r *run) explainSchedule(ctx context.Context, row *outboxread.Row, e *entry) (waits bool, err error) {
 	if !r.isTrace() || e.routing.has(isPoison) {
 		return false, nil
@@ -156,7 +156,7 @@ func (r *run) explainSchedule(ctx context.Context, row *outboxread.Row, e *entry
 		r.caveats.addNote(`the row was due at %s; if "outbox-relay status" reports another time zone, `+
 			`the row waits until %s in that zone`, due, s.Text)
 	}
-	return waits, err
+	return waits || s.MayStillWait, err
 }
 
 // setDestination completes an expected record with its topic and partition, and with the hashes that tie a record to
