@@ -25,9 +25,11 @@ type columnTracker struct {
 	assumed map[gtid.GTID][]ddl.Assumption // from Options.AssumeColumns
 	shadows []TableName                    // unwatched tables that are tracked, least recently changed first
 	absent  tableSet                       // tables that were dropped or renamed while the Reader ran
-	warned  bool                           // that the binlog has no column names
-	former  map[TableName]TableName        // during a lookup of a renamed table, its earlier name by its current one
-	ddlScan *ddlScan                       // nil except in a scanner that collects DDL
+	// unpadded are untracked tables that a lookup has found to have no column with a Display.
+	unpadded tableSet
+	warned   bool                    // that the binlog has no column names
+	former   map[TableName]TableName // during a lookup of a renamed table, its earlier name by its current one
+	ddlScan  *ddlScan                // nil except in a scanner that collects DDL
 
 	lookupDue bool        // lookUpDue should run before the next transaction
 	due       []TableName // the tables for it
@@ -84,6 +86,7 @@ func (c *columnTracker) dropLayoutsForLost(lost *gtid.Set) {
 	for _, name := range c.Names() {
 		c.invalidate(name)
 	}
+	c.forgetUnpadded()
 	c.RollBack(lost)
 	c.absent, c.listed = nil, false
 }
@@ -95,6 +98,7 @@ func (c *columnTracker) dropLayoutsForGap(gap *gtid.Set) {
 		c.Begin(name, last, nil)
 		c.invalidate(name)
 	}
+	c.forgetUnpadded()
 	c.absent, c.listed = nil, false
 }
 
@@ -124,6 +128,7 @@ func (c *columnTracker) watches(key TableName) bool {
 // invalidate drops a table's cached table map. Renaming a column does not change the bytes of a table map without
 // names, so the cache would otherwise keep returning the old names.
 func (c *columnTracker) invalidate(key TableName) {
+	delete(c.unpadded, key)
 	if t := c.reader.watched.find([]byte(key.Schema), []byte(key.Name)); t != nil {
 		t.columns = nil
 	}
@@ -137,17 +142,7 @@ func (c *columnTracker) invalidate(key TableName) {
 	}
 }
 
-// fillNames fills a table map without names with the columns that the table had when its rows were written.
-func (c *columnTracker) fillNames(t *event.Table) error {
-	layout, err := c.layoutOf(t)
-	if err != nil {
-		return err
-	}
-	layout.Fill(t)
-	return nil
-}
-
-// selfDescribing reports whether the server's table maps now describe their columns fully. MariaDB's never do.
+// selfDescribing reports whether the server's table maps now identify their columns. MariaDB's never do.
 func (c *columnTracker) selfDescribing() bool {
 	s := c.reader.dump.server
 	return s.namesColumns() && !mysqlsession.IsMariaDB(s.Version)

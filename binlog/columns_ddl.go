@@ -156,6 +156,7 @@ func (c *columnTracker) apply(e ddl.Effect) TableName {
 		}
 		if e.Kind == ddl.AllUnknown {
 			c.listed = false
+			c.forgetUnpadded()
 			c.scheduleAll()
 		}
 		return TableName{}

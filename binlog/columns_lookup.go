@@ -204,12 +204,7 @@ func (c *columnTracker) describe(conn *Conn, tables []TableName, results lookupR
 		return err
 	}
 
-	spelled := slices.Clone(tables)
-	if c.reader.watched.fold {
-		for i, t := range tables {
-			spelled[i] = TableName{Schema: strings.ToLower(t.Schema), Name: strings.ToLower(t.Name)}
-		}
-	}
+	spelled := c.spelled(tables)
 	described, err := catalog.Layouts(c.reader.ctx, conn.base(), lookupTimeout, spelled)
 	if err != nil {
 		return err
@@ -230,6 +225,17 @@ func (c *columnTracker) describe(conn *Conn, tables []TableName, results lookupR
 		}
 	}
 	return c.openTables(conn, tables, results)
+}
+
+// spelled returns the names under which information_schema finds the tables.
+func (c *columnTracker) spelled(tables []TableName) []TableName {
+	spelled := slices.Clone(tables)
+	if c.reader.watched.fold {
+		for i, t := range tables {
+			spelled[i] = TableName{Schema: strings.ToLower(t.Schema), Name: strings.ToLower(t.Name)}
+		}
+	}
+	return spelled
 }
 
 // openTables waits for running DDL on the tables, and records in results which ones cannot be read.

@@ -60,7 +60,7 @@ func (b *bench) tryNamed(n int) ([]string, error) {
 				c := &row.Table.Columns[i]
 				text := "NULL"
 				if row.Cells[i].State == event.CellValue {
-					raw, err := value.Append(nil, c, row.Cells[i].Raw)
+					raw, err := value.AppendDisplayed(nil, c, row.Cells[i].Raw)
 					if err != nil {
 						return got, err
 					}

@@ -65,6 +65,9 @@ func (r *Reader) conversionOf(t *event.Table) (*rowbuf.Conversion, error) {
 	selected.Columns = catalog.MariaDBColumns(layout)
 	selected.HasNames = true
 	selected.HasSigns = true
+	if err := r.columns.fillDisplays(selected); err != nil {
+		return nil, err
+	}
 
 	hasCompressed := slices.ContainsFunc(t.Columns, func(col event.Column) bool { return col.Compressed })
 	hasRoles := slices.ContainsFunc(layout, func(col ddl.Column) bool { return col.Role != "" })

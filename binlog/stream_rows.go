@@ -121,9 +121,9 @@ func (r *Reader) handleRows(ev *wire.Event) error {
 
 	// The names must be found now, because later DDL changes the tracked layout. On MariaDB, conversionOf finds
 	// the names.
-	lacksNames := table != nil && !table.HasNames && !table.MariaDB
-	if lacksNames && (ev.Inserts() || r.opts.Deletes) {
-		if err := r.columns.fillNames(table); err != nil {
+	incomplete := table != nil && !table.HasDisplays && !table.MariaDB
+	if incomplete && (ev.Inserts() || r.opts.Deletes) {
+		if err := r.columns.complete(table); err != nil {
 			return err
 		}
 	}

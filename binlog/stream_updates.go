@@ -131,11 +131,11 @@ func (r *Reader) watchDelete(ev *wire.Event, logged *event.Table) {
 	}
 }
 
-// describeUpdated returns a table as its inserted rows have it, with the conversion on MariaDB. It returns nil if that
-// would need a lookup.
+// describeUpdated returns a table as its inserted rows have it, with the conversion on MariaDB. It returns nil if the
+// names of the columns would need a lookup.
 func (r *Reader) describeUpdated(t *event.Table) (*event.Table, *rowbuf.Conversion) {
 	if !t.MariaDB {
-		if !t.HasNames && (!r.columns.knows(t) || r.columns.fillNames(t) != nil) {
+		if !t.HasNames && !r.columns.knows(t) || !t.HasDisplays && r.columns.complete(t) != nil {
 			return nil, nil
 		}
 		return t, nil

@@ -45,7 +45,7 @@ const (
 	// encoded with its schema, for example because it did not fit. A redrive needs both to encode the value.
 	headerSubject = "dead-letter-subject"
 	headerRule    = "dead-letter-rule"
-	// headerID has the row's id, if the record cannot be restored from the dead letter. See addRowIDHeader.
+	// headerID has the row's id, if the row could not be found without it. See addRowIDHeader.
 	headerID = "dead-letter-id"
 )
 
@@ -128,8 +128,8 @@ func newDeadLetter(rec *router.Record, poison *Poison, topic, relayName string, 
 // published from its table, and the id is needed to find the row there. Nothing is added if a header already has the
 // id.
 //
-// Other dead letters must not get headerID. Older releases do not know this header, so their Redrive would copy it into
-// the restored record.
+// A record with the zeros of a ZEROFILL id gets headerID too, because rows are identified by the plain number. Other
+// dead letters must not get headerID, which the Redrive of older releases would copy into the restored record.
 func addRowIDHeader(dead *router.Record) {
 	hasID := func(h router.Header) bool {
 		isIDHeader := h.Key == "id" || h.Key == headerID
@@ -138,12 +138,24 @@ func addRowIDHeader(dead *router.Record) {
 	if len(dead.ID) == 0 || slices.ContainsFunc(dead.Headers, hasID) {
 		return
 	}
-	if _, err := Redrive(dead); err == nil {
+	if _, err := Redrive(dead); err == nil && !hasPaddedID(dead) {
 		return
 	}
 
 	id := router.Header{Key: headerID, Value: dead.ID}
 	dead.Headers = slices.Insert(slices.Clone(dead.Headers), len(dead.Headers)-1, id) // the position stays the last header
+}
+
+// hasPaddedID reports whether a header or a structured CloudEvent has the id of rec with leading zeros.
+func hasPaddedID(rec *router.Record) bool {
+	isPadded := func(text []byte) bool {
+		zeros, found := bytes.CutSuffix(text, rec.ID)
+		return found && len(zeros) > 0 && len(bytes.TrimLeft(zeros, "0")) == 0
+	}
+
+	_, event, _ := bytes.Cut(rec.Value, []byte(`{"specversion":"1.0","id":"`))
+	eventID, _, _ := bytes.Cut(event, []byte(`"`))
+	return isPadded(eventID) || slices.ContainsFunc(rec.Headers, func(h router.Header) bool { return isPadded(h.Value) })
 }
 
 // isDeadLetter reports whether rec is a dead letter that is addressed to the given dead-letter topic.

@@ -124,11 +124,10 @@ func Redrive(rec *router.Record) (*router.Record, error) {
 	}
 
 	// Keep the original headers, including router.PositionHeader, and remove those that were added for the dead letter.
-	// headerID is not listed, because only a dead letter that was refused above has it.
 	for _, h := range rec.Headers {
 		switch h.Key {
 		case headerReason, headerError, headerTopic, headerTable, headerSize, headerHash, headerRelay, headerTimestamp,
-			headerPosition, headerPartition:
+			headerPosition, headerPartition, headerID:
 		case router.PartitionKeyHeader:
 			out.PartitionKey = h.Value
 		case headerSubject:

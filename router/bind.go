@@ -162,6 +162,9 @@ func (x *binder) bind(in *rule) boundRule {
 	}
 	out.key = x.template("key", in.key)
 	out.value = x.template("value", in.value)
+	if len(in.subject.parts) > 0 || in.cloudEvents != nil && in.cloudEvents.json { // the value is read as JSON
+		out.value.keepNumbersValid()
+	}
 	out.partitionKey = x.template("partition_key", in.partitionKey)
 	out.subject = x.template(subjectField, in.subject)
 	if in.cloudEvents != nil {
@@ -174,7 +177,7 @@ func (x *binder) bind(in *rule) boundRule {
 		}
 		bound := boundHeader{name: h.name, value: x.template(h.field, h.value), spread: h.spread, field: h.field}
 		if h.spread {
-			if p := bound.value.parts[0]; p.expression != nil {
+			if p := bound.value.parts[0]; p.expression != nil && p.expression.displayed == nil {
 				bound.normalized = !p.expression.unquote
 			} else if p.column >= 0 {
 				x.checkType(h.field, p.column, "only a JSON, text or binary column can be spread into headers", isDocument)
@@ -204,6 +207,9 @@ func (x *binder) template(field string, in template) boundTemplate {
 	out := boundTemplate{single: in.single()}
 	for _, p := range in.parts {
 		out.parts = append(out.parts, x.part(field, p))
+	}
+	if out.looksLikeJSON() {
+		out.keepNumbersValid()
 	}
 	out.bare = out.single && out.parts[0].column >= 0 && out.parts[0].expression == nil
 	return out

@@ -79,6 +79,13 @@ func (x *binder) condition(c condition) boundCondition {
 			}
 		}
 	}
+	if c.ref.plain() { // 42 also matches the 00042 of a ZEROFILL column
+		for v := range c.values {
+			if displayed := asDisplayed(col, asNumber(v)); displayed != "" {
+				out.values[displayed] = struct{}{}
+			}
+		}
+	}
 	return out
 }
 

@@ -101,6 +101,9 @@ func excludes(ref part, col *event.Column, v string) string {
 
 // columnExcludes describes the values of a column if v is not among them, and otherwise returns "".
 func columnExcludes(col *event.Column, v string) string {
+	if asDisplayed(col, v) != "" {
+		return ""
+	}
 	if low, high := integerRange(col); high != nil {
 		n, ok := new(big.Int).SetString(asNumber(v), 10)
 		if !ok || n.String() != asNumber(v) || n.Cmp(low) < 0 || n.Cmp(high) > 0 {

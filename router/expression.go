@@ -27,6 +27,8 @@ type expression struct {
 	unquote   bool // the path was written with ->>
 	inPlace   bool // the column holds UTF-8, so the path needs no converted copy
 	filters   []boundFilter
+
+	displayed *event.Column // a copy of the column if SELECT pads its numbers, and otherwise nil
 }
 
 type boundFilter struct {
@@ -76,7 +78,11 @@ func (x *binder) part(field string, p part) boundPart {
 	out := boundPart{column: -1}
 	if !e.fromTopic {
 		out.column = x.column(field, p.column)
+		e.displayed = x.displayed(out.column)
 		if p.plain() {
+			if e.displayed != nil {
+				out.expression = e
+			}
 			return out
 		}
 		readsUUID := out.column >= 0 && p.path == nil && p.filters[0].kind == filterUUID
@@ -126,6 +132,8 @@ func (w *writer) evaluate(field string, p *boundPart) (known, ok bool) {
 	switch {
 	case e != nil && e.path != nil:
 		known, ok = w.extract(field, p.column, e)
+	case e != nil && e.displayed != nil:
+		known, ok = w.appendDisplayed(field, p)
 	case p.column >= 0:
 		rec.buf, known, ok = w.appendColumn(rec.buf, field, p.column)
 	case e != nil && e.fromTopic:

@@ -108,11 +108,24 @@ type Column struct {
 	// for all other types, and for ENUM and SET without full metadata.
 	Collation uint16
 
+	// Display is in no TABLE_MAP. It comes from the column's definition.
+	Display Display
+
 	// The rest is known only with binlog_row_metadata=FULL (Table.HasNames).
 	Name       string
 	Members    []string // of ENUM and SET, in the charset of the column
 	PrimaryKey bool
 	Visible    bool // true if the TABLE_MAP does not say
+}
+
+// Display is how SELECT pads a number. Most columns have the zero value, which pads nothing. Checkpoints store its JSON
+// form.
+type Display struct {
+	// Width is the length to which ZEROFILL extends the text with leading zeros.
+	Width uint8 `json:"width,omitempty"`
+	// Fixed marks FLOAT(M,D) and DOUBLE(M,D), which always have Decimals digits after the point.
+	Fixed    bool  `json:"fixed,omitempty"`
+	Decimals uint8 `json:"decimals,omitempty"`
 }
 
 // Precision returns the total number of digits of a DECIMAL.

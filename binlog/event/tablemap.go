@@ -17,6 +17,18 @@ type Table struct {
 	MariaDB  bool // the TABLE_MAP is in a binlog of MariaDB
 	HasNames bool // binlog_row_metadata=FULL: names, members, keys and visibility are known
 	HasSigns bool // Column.Unsigned is known; false before MySQL 8.0.1, and true for tables without a numeric column
+	// HasDisplays is set once the reader has added Column.Display, which is the last thing that it adds.
+	HasDisplays bool
+}
+
+// HasPaddedColumn reports whether any column has a Display.
+func (t *Table) HasPaddedColumn() bool {
+	for i := range t.Columns {
+		if t.Columns[i].Display != (Display{}) {
+			return true
+		}
+	}
+	return false
 }
 
 // TableMapName reads only the id and names at the start of a TABLE_MAP, without copying, so that the caller can decide

@@ -7,8 +7,8 @@
 // package never guesses: an unknown collation, an ENUM without full metadata or a column type from before MySQL 5.6 is
 // an [*UnsupportedError].
 //
-// ZEROFILL and the decimals of FLOAT(M,D) and DOUBLE(M,D), both deprecated, are in no row event: such columns are
-// shown without them.
+// Only [AppendDisplayed] adds the zeros of ZEROFILL and the decimals of FLOAT(M,D) and DOUBLE(M,D). [Append] depends on
+// nothing but the row event, so the ids and checksums that are made of its text are the same for every reader.
 //
 // The package is pure; functions append to dst and do not allocate when dst has room. Tables of rare charsets are
 // unpacked at their first use.

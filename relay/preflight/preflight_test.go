@@ -261,12 +261,9 @@ func TestTablesAgainstTheRules(t *testing.T) {
 	expect(t, r, "source", "table "+db+".missing", preflight.Failed, "no such table")
 	expect(t, r, "source", "table nosuch.o", preflight.Failed, "no such table")
 	expect(t, r, "source", "table "+db+".`odd.name`", preflight.OK)
-	padded := "table " + db + ".padded"
-	expect(t, r, "source", padded, preflight.Warning,
-		"column id is int(5) unsigned zerofill, so its value is published without the zeros")
-	expect(t, r, "source", padded, preflight.Warning, "column f is float(7,3)")
+	expect(t, r, "source", "table "+db+".padded", preflight.OK)
 	for _, item := range r.Items {
-		if item.Name == padded && (strings.Contains(item.Detail, "column d") || strings.Contains(item.Detail, "column e")) {
+		if item.Name == "table "+db+".padded" && item.State != preflight.OK {
 			t.Errorf("%s", item.Detail)
 		}
 	}

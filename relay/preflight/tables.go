@@ -135,7 +135,6 @@ func (q *source) table(ctx context.Context, rules *router.Router, name router.Ta
 		q.add(state, "rules of "+name.String(), "%s", d).with(Tolerated)
 	}
 	q.findOmittable(ctx, described, binding)
-	q.zeroPadding(id, described)
 	q.delay(name, t)
 	if !engine.transactional {
 		q.addFor(id, Warning, "the table's engine %s has no transactions, so rolled-back rows are published too",
@@ -223,19 +222,6 @@ func (q *source) snapshot(ctx context.Context) {
 		default:
 			q.addFor(id, OK, "the table's rows are read in the order of %s", strings.Join(f.Key, ", "))
 		}
-	}
-}
-
-// zeroPadding warns of columns that SELECT pads with zeros. The binlog has only their numbers.
-func (q *source) zeroPadding(id checks.ID, t *catalog.Table) {
-	for _, c := range t.Columns {
-		fixedScale := strings.HasPrefix(c.FullType, "float(") || strings.HasPrefix(c.FullType, "double(")
-		if !c.Zerofill && !fixedScale {
-			continue
-		}
-		q.addFor(id, Warning, "column %s is %s, so its value is published without the zeros that SELECT adds",
-			c.Name, c.FullType).
-			do("if a rule uses this column, change its type to DECIMAL or an integer without ZEROFILL")
 	}
 }
 

@@ -64,7 +64,7 @@ func sourcesOf(row *outboxread.Row, changing []string) []source {
 		if cell.State != event.CellValue || slices.Contains(changing, c.Name) {
 			continue
 		}
-		text, err := value.Append(nil, c, cell.Raw)
+		text, err := value.AppendDisplayed(nil, c, cell.Raw)
 		if err != nil {
 			continue
 		}

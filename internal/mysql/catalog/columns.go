@@ -142,6 +142,7 @@ func describeColumn(r []string, mariaDB bool) ddl.Column {
 		Invisible: strings.Contains(r[10], "INVISIBLE"), Role: role,
 	}
 	c.Unsigned = typ == event.ColumnYear || typ.IsNumeric() && strings.Contains(strings.ToLower(full), "unsigned")
+	c.DescribeDisplay(full)
 	if slices.Contains(binaryTypes, data) || role != "" {
 		c.Collation = event.CollationBinary
 	}

@@ -112,7 +112,6 @@ func newColumn(c event.Column, shown []string) Column {
 		AutoIncrement: strings.Contains(extra, "auto_increment"),
 		OnUpdate:      strings.Contains(extra, "on update"),
 		Generated:     strings.Contains(extra, " generated"), // not DEFAULT_GENERATED
-		Zerofill:      strings.HasSuffix(fullType, " zerofill"),
 		Indexed:       shown[shownKey] != "",
 	}
 }

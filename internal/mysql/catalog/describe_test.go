@@ -68,7 +68,7 @@ func (s server) testColumns(t *testing.T) {
 	table := describe(t, s.connect(t, "column_reader", "SELECT ON d.o"))
 	const bin = "utf8mb4_bin"
 	for name, want := range map[string]catalog.Column{
-		"shard":   {DataType: "decimal", FullType: "decimal(4,0) unsigned zerofill", Zerofill: true, Indexed: true},
+		"shard":   {DataType: "decimal", FullType: "decimal(4,0) unsigned zerofill", Indexed: true},
 		"STATUS":  {DataType: "varchar", FullType: "varchar(9)", CollationName: bin, Default: "it's", Indexed: true},
 		"raw":     {DataType: "varbinary", FullType: "varbinary(4)", Default: "NEW"},
 		"flag":    {DataType: "bit", FullType: "bit(2)", Default: "2"},
@@ -79,6 +79,11 @@ func (s server) testColumns(t *testing.T) {
 		got.Column = event.Column{}
 		if !reflect.DeepEqual(got, want) {
 			t.Errorf("%s = %+v, want %+v", name, got, want)
+		}
+	}
+	for name, want := range map[string]event.Display{"shard": {Width: 4}, "kind": {}, "size": {}} {
+		if got := table.Column(name).Display; got != want {
+			t.Errorf("%s is displayed as %+v, want %+v", name, got, want)
 		}
 	}
 	if c := table.Column("id"); !c.AutoIncrement || c.DataType != "bigint" || c.Type != event.ColumnLongLong {

@@ -28,7 +28,6 @@ type Column struct {
 	AutoIncrement bool
 	OnUpdate      bool // it has ON UPDATE CURRENT_TIMESTAMP
 	Generated     bool
-	Zerofill      bool
 	Indexed       bool // it begins an index, or is part of the primary key
 }
 

@@ -69,14 +69,17 @@ func (p *parser) definition(a action, old string) {
 	mode := p.typeMode()
 	c.charset = p.impliedCharset()
 	p.dataType(&c.column, mode)
+	size, zerofill := p.peekSize(), false
 	for !p.atClauseEnd() && !p.Peek().Is("PARTITION") {
 		switch {
 		case p.Accept("FIRST"):
 			c.first = true
 		case p.Accept("AFTER"):
 			c.after = p.name()
-		case p.Accept("UNSIGNED"), p.Accept("ZEROFILL"):
+		case p.Accept("UNSIGNED"):
 			c.column.Unsigned = true
+		case p.Accept("ZEROFILL"):
+			c.column.Unsigned, zerofill = true, true
 		case p.Peek().Is("VISIBLE", "INVISIBLE"):
 			c.column.Invisible = p.Next().Is("INVISIBLE")
 		case p.Accept("UNIQUE"):
@@ -102,6 +105,7 @@ func (p *parser) definition(a action, old string) {
 			c.column.Members[i] = strings.TrimRight(m, " ")
 		}
 	}
+	c.column.setDisplay(size, zerofill)
 	p.add(c)
 }
 

@@ -39,6 +39,8 @@ type Column struct {
 	Known      Certainty        `json:"known,omitempty"`
 	// Unplaced means that the column exists, but may be at any position.
 	Unplaced bool `json:"unplaced,omitempty"`
+	// Display is nil if it is unknown, or if the type cannot have one.
+	Display *event.Display `json:"display,omitempty"`
 
 	// The rest is set only on MySQL 5.7 and MariaDB.
 	Role           Role   `json:"role,omitempty"`
@@ -203,6 +205,9 @@ func (l Layout) withTypes(t *event.Table) Layout {
 			c.Collation = MembersCollation
 		} else {
 			c.Members = nil
+		}
+		if c.Type != m.Type || t.HasSigns && c.Unsigned != m.Unsigned { // left from a later definition
+			c.Display = nil
 		}
 		if t.HasSigns {
 			c.Unsigned = m.Unsigned

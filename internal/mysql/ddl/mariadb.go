@@ -71,6 +71,7 @@ func (l Layout) Selected() []event.Column {
 			out = append(out, event.Column{
 				Name: c.Name, Type: c.Type, Meta: c.Meta, Nullable: c.Nullable, Unsigned: c.Unsigned,
 				Collation: c.Collation, Members: c.Members, PrimaryKey: c.PrimaryKey, Visible: !c.Invisible,
+				Display: c.display(),
 			})
 		}
 	}

@@ -123,6 +123,16 @@ func (t *tableIDs) has(row *Row) bool {
 		return true
 	}
 
+	// The user may have copied the id from a record, which has the zeros of ZEROFILL.
+	if row.Table.HasPaddedColumn() {
+		for i, name := range t.keyColumns() {
+			values[i] = findIDField(row.Table.Columns, name).paddedText(row)
+		}
+		if t.IDs.Has(loss.ID(values...)) {
+			return true
+		}
+	}
+
 	// A row without an id is listed by its position in the binlog, as GTID#N, where N is the row's number in its
 	// transaction.
 	return row.FromBinlog && t.IDs.Has(loss.ID(string(row.Position)+"#"+strconv.Itoa(row.Number)))

@@ -161,6 +161,18 @@ func (f idField) text(row *Row) string {
 	return string(LookupPath(row.Document(f.column), f.path))
 }
 
+// paddedText is like text, but has the zeros that SELECT and the row's record add to a number.
+func (f idField) paddedText(row *Row) string {
+	if f.column >= 0 && f.path == "" {
+		c, cell := &row.Table.Columns[f.column], row.Cells[f.column]
+		if c.Display != (event.Display{}) && cell.State == event.CellValue {
+			text, _ := value.AppendDisplayed(nil, c, cell.Raw) // a damaged value matches no id
+			return string(text)
+		}
+	}
+	return f.text(row)
+}
+
 // isBinary reports whether the field is a binary column, whose values text returns in hexadecimal.
 func (f idField) isBinary(columns []event.Column) bool {
 	return f.column >= 0 && f.path == "" && rowid.IsBinary(&columns[f.column])

@@ -67,6 +67,8 @@ type Reader struct {
 
 	allowedMissing json.RawMessage          // the transactions that a Tail's server need not have
 	bindings       map[*event.Table]binding // the cache of bindingOf
+	plain          *Reader                  // the result of WithoutPadding
+	omitsPadding   bool                     // this Reader is such a result
 	unchanged      unchangedColumns         // a stretch of the binlog in which no outbox table changed its columns
 }
 
@@ -223,8 +225,18 @@ func (r *Reader) RoutedName(table binlog.TableName) binlog.TableName {
 func (r *Reader) WithRules(rules *router.Router, encoder relay.Encoder) *Reader {
 	other := *r
 	other.Router, other.Encoder = rules, encoder
-	other.bindings = nil
+	other.bindings, other.plain = nil, nil
 	return &other
+}
+
+// WithoutPadding returns a Reader with the same rules that ignores the [event.Display] of every column.
+func (r *Reader) WithoutPadding() *Reader {
+	if r.plain == nil {
+		r.plain = r.WithRules(r.Router, r.Encoder)
+		r.plain.omitsPadding = true
+	}
+	r.plain.Renames = r.Renames // the caller may have changed them
+	return r.plain
 }
 
 // Route fills rec with the row's record, as [router.Router.Route] does, but does not encode it. It uses micros as the
@@ -270,6 +282,12 @@ func (r *Reader) bindingOf(row *Row) (*router.Binding, error) {
 	}
 	name = r.RoutedName(name)
 	table.Schema, table.Name = name.Schema, name.Name
+	if r.omitsPadding {
+		table.Columns = slices.Clone(table.Columns)
+		for i := range table.Columns {
+			table.Columns[i].Display = event.Display{}
+		}
+	}
 	b, err := r.Renames.Bind(r.Router, &table)
 
 	// Every scan and every schema change adds a key, so the cache is emptied when it has grown large.

@@ -65,7 +65,7 @@ func (s *Selection) matchesID(row *Row) bool {
 		field := findIDField(row.Table.Columns, name)
 		text := field.text(row)
 		sameBytes := text != "" && field.isBinary(row.Table.Columns) && hexDigits(text) == hexDigits(values[i])
-		if text != values[i] && !sameBytes {
+		if text != values[i] && !sameBytes && field.paddedText(row) != values[i] {
 			return false
 		}
 	}

@@ -175,8 +175,16 @@ func (p *ruleHistoryState) toHistoryRow(row *outboxread.Row) rulehistory.Row {
 	}
 }
 
-// buildExpected fills d with the expected records of a row, and with the flags that the rule history implies. The
-// primary expected record comes from the newest rules that apply to the row, and the others go into d.alternatives.
+// buildExpected fills d with all expected records of a row.
+func (b *recordBuilder) buildExpected(ctx context.Context, row *outboxread.Row, d *expectedSet) error {
+	if err := b.buildForPeriods(ctx, row, d); err != nil {
+		return err
+	}
+	return b.addPlainRecords(ctx, row, d)
+}
+
+// buildForPeriods fills d with a row's record under each version of the rules, and with the flags that the rule history
+// implies. The primary expected record comes from the newest rules that apply, and the others go into d.alternatives.
 //  1. Build the record under today's rules. Without a rule history, or for a row that waits to be polled, that is all.
 //  2. Find the row's periods in the history.
 //  3. Add the records under the earlier rules of those periods.
@@ -184,7 +192,7 @@ func (p *ruleHistoryState) toHistoryRow(row *outboxread.Row) rulehistory.Row {
 //
 // For Monday's row in the example above, step 1 builds the record for "orders.v2", which stays the primary one. Step 2
 // finds Monday's period, and step 3 adds the record for "orders" as an alternative.
-func (b *recordBuilder) buildExpected(ctx context.Context, row *outboxread.Row, d *expectedSet) error {
+func (b *recordBuilder) buildForPeriods(ctx context.Context, row *outboxread.Row, d *expectedSet) error {
 	d.alternatives = d.alternatives[:0]
 	err := b.buildWithRules(ctx, b.Rows, b.SkipsPoison, row, &d.expectedRecord)
 	if b.ruleHistory.history != nil && errors.Is(err, router.ErrNotWatched) { // only earlier rules cover the row's table

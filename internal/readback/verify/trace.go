@@ -167,7 +167,9 @@ func tracedRules(d *expectedSet) map[rulehistory.PeriodSet]tracedRule {
 		if f.rec.Key != nil {
 			rule.key = truncateForDisplay(f.rec.Key)
 		}
-		rules[f.periods] = rule
+		if _, taken := rules[f.periods]; !taken { // a record without padding shares the periods of an earlier one
+			rules[f.periods] = rule
+		}
 	}
 	return rules
 }

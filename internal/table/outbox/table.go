@@ -142,7 +142,7 @@ func (t *Table) classify(c *event.Column, facts *catalog.Column) {
 		t.Touched = append(t.Touched, c)
 	case c == t.Status, c == t.PublishedAt, c == t.Attempts, c == t.LastError:
 	case strings.EqualFold(c.Name, "locked_by"), strings.EqualFold(c.Name, "locked_until"):
-	case facts.Zerofill: // the binlog does not say so
+	case c.Display.Width > 0: // the server's checksum would include the zeros of ZEROFILL
 	default:
 		t.Stable = append(t.Stable, c)
 	}

@@ -45,7 +45,8 @@ func deal(r *rand.Rand, deck *[]int, n int) int {
 
 // families of column types; one that is named more often is more frequent.
 var families = []func(p *palette, r *rand.Rand) *column{
-	integerColumn, integerColumn, decimalColumn, floatingColumn, bitColumn, temporalColumn, temporalColumn, temporalColumn,
+	integerColumn, integerColumn, decimalColumn, floatingColumn, fixedColumn, zerofillColumn, zerofillColumn,
+	bitColumn, temporalColumn, temporalColumn, temporalColumn,
 	characterColumn, characterColumn, characterColumn, characterColumn, textColumn, textColumn, binaryColumn, blobColumn,
 	enumColumn, setColumn, jsonColumn, jsonColumn, geometryColumn, vectorColumn,
 }
@@ -141,6 +142,34 @@ func floatingColumn(_ *palette, r *rand.Rand) *column {
 		return &column{ddl: "FLOAT" + unsigned, value: single}
 	}
 	return &column{ddl: []string{"DOUBLE", "FLOAT(53)"}[r.IntN(2)] + unsigned, value: func(r *rand.Rand) string { return fmt.Sprintf("'%.17e'", double(r)) }}
+}
+
+// fixedColumn is a FLOAT(M,D) or a DOUBLE(M,D). Most of its values fit, and the server clips the others.
+func fixedColumn(_ *palette, r *rand.Rand) *column {
+	digits := 1 + r.IntN([]int{12, 40, 255}[r.IntN(3)])
+	decimals := r.IntN(min(digits, 30) + 1)
+	name := []string{"FLOAT", "FLOAT", "DOUBLE", "DOUBLE PRECISION", "REAL"}[r.IntN(5)]
+	if name == "FLOAT" { // with more digits than a FLOAT has, MySQL 5.7 stores infinity instead of clipping
+		digits = min(digits, 38+decimals)
+	}
+	return &column{ddl: fmt.Sprintf("%s(%d,%d)", name, digits, decimals), value: func(r *rand.Rand) string {
+		if r.IntN(5) == 0 {
+			return fmt.Sprintf("'%.17e'", double(r))
+		}
+		return fmt.Sprintf("'%.*fe%d'", r.IntN(18), 2*r.Float64()-1, r.IntN(digits+1)-decimals)
+	}}
+}
+
+// zerofillColumn is any numeric column with ZEROFILL.
+func zerofillColumn(p *palette, r *rand.Rand) *column {
+	numeric := []func(*palette, *rand.Rand) *column{integerColumn, decimalColumn, floatingColumn, fixedColumn}
+	c := numeric[r.IntN(len(numeric))](p, r)
+	c.ddl = strings.TrimSuffix(c.ddl, " UNSIGNED")
+	if strings.HasSuffix(c.ddl, "INT") && r.IntN(2) == 0 {
+		c.ddl += fmt.Sprintf("(%d)", r.IntN([]int{12, 256}[r.IntN(2)]))
+	}
+	c.ddl += " ZEROFILL"
+	return c
 }
 
 func bitColumn(_ *palette, r *rand.Rand) *column {

@@ -35,24 +35,27 @@ func (c *connection) exec(statements ...string) error {
 
 // query gives the rows in the text protocol; nil is NULL.
 func (c *connection) query(statement string) ([][]*string, error) {
-	result, err := c.Execute(statement)
-	if err != nil {
-		return nil, fmt.Errorf("%.6000s: %w", statement, err)
+	// The client cannot parse every number that the server prints, such as the 000-0 of a DOUBLE ZEROFILL.
+	asText := func(result *gomysql.Result) error {
+		for _, field := range result.Fields {
+			field.Type = gomysql.MYSQL_TYPE_VAR_STRING
+		}
+		return nil
 	}
+
 	var out [][]*string
-	for _, data := range result.RowDatas {
-		row, rest := make([]*string, len(result.Fields)), []byte(data)
-		for i := range row {
-			v, null, n, err := gomysql.LengthEncodedString(rest)
-			if err != nil {
-				return nil, fmt.Errorf("reading the answer to %.200s: %w", statement, err)
-			}
-			if rest = rest[n:]; !null {
-				s := string(v)
-				row[i] = &s
+	err := c.ExecuteSelectStreaming(statement, new(gomysql.Result), func(values []gomysql.FieldValue) error {
+		row := make([]*string, len(values))
+		for i := range values {
+			if values[i].Type != gomysql.FieldValueTypeNull {
+				row[i] = new(string(values[i].AsString()))
 			}
 		}
 		out = append(out, row)
+		return nil
+	}, asText)
+	if err != nil {
+		return nil, fmt.Errorf("%.6000s: %w", statement, err)
 	}
 	return out, nil
 }

@@ -8,7 +8,6 @@
 // arrive, all others exactly once. Then the rows that are left are copied, and what package snapshot selects of the copies has to be equal,
 // byte for byte, to what the binlog says of them. Each round of tables depends on the seed and its own number alone, so -round repeats a single one.
 //
-// Left out because a row event does not tell them (see package value): ZEROFILL, and the decimals of FLOAT(M,D) and DOUBLE(M,D).
 // Left out because columns are absent: row images other than FULL. Left out because the server contradicts itself:
 //
 //   - a NULL forced into a NOT NULL JSON, GEOMETRY or VECTOR, which it cannot show;

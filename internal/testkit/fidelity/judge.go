@@ -142,7 +142,7 @@ func (j *judge) cell(t *event.Table, n int64, e *expectation, i int, got event.C
 	}
 	var err error
 	var refused *value.UnsupportedError
-	j.text, err = value.Append(j.text[:0], col, got.Raw)
+	j.text, err = value.AppendDisplayed(j.text[:0], col, got.Raw)
 	switch {
 	case j.report.unnamed && errors.As(err, &refused) && len(col.Members) == 0:
 		j.report.refused++

@@ -109,7 +109,7 @@ func contents(m *sandbox.MySQL, t *event.Table, cells []event.Cell) (string, err
 	var b []byte
 	for i := range cells {
 		col := &t.Columns[i]
-		b = append(b, col.Name...)
+		b = fmt.Append(b, col.Name, col.Display)
 		switch cells[i].State {
 		case event.CellNull:
 			b = append(b, "=NULL "...)
