@@ -27,7 +27,9 @@ type CloudEvents struct {
 
 // defaultCloudEvents is the section before its keys are read.
 func defaultCloudEvents() CloudEvents {
-	return CloudEvents{Mode: "binary", Type: "{event_type}", Subject: "{aggregate_id}", DataContentType: "application/json"}
+	return CloudEvents{
+		Mode: "binary", Type: "{event_type}", Subject: "{aggregate_id}", DataContentType: "application/json",
+	}
 }
 
 // eventSource is a URI reference that no other table and no other relay has.

@@ -65,7 +65,7 @@ const (
 	always           presence = iota
 	ifColumnExists            // the table has the header's column
 	ifKeyMayBeAbsent          // the table has no idempotency key, or the key may be NULL
-	ifKeyIsEventID            // the table has the header's column, and the preset takes the idempotency key as the CloudEvent's id
+	ifKeyIsEventID            // the table has the header's column, and the CloudEvent's id is the idempotency key
 	ifUnreadText              // the table has the column as JSON or text, and the rule does not read the column itself
 )
 

@@ -24,7 +24,8 @@ func notNull(c event.Column) event.Column {
 
 // presetRow returns a table with the columns that the presets need and some others, and one row of it.
 func presetRow(aggregateType string, others ...optionalColumn) (*event.Table, []event.Cell) {
-	t := table(varchar("id"), varchar("aggregate_type"), varchar("aggregate_id"), varchar("event_type"), varchar("payload"))
+	t := table(varchar("id"), varchar("aggregate_type"), varchar("aggregate_id"), varchar("event_type"),
+		varchar("payload"))
 	cells := []event.Cell{text("7"), text(aggregateType), text("k"), text("E"), text("{}")}
 	for _, c := range others {
 		t.Columns, cells = append(t.Columns, c.Column), append(cells, c.cell)
@@ -56,10 +57,12 @@ func TestPresetsAdaptToTheTable(t *testing.T) {
 		columns columns
 		want    string // the headers that depend on the table
 	}{
-		"the recommended table":  {columns: columns{inJSON, key}, want: `idempotency_key="once" source="shop"`},
-		"headers as text":        {columns: columns{inText}, want: `outbox_id="7" source="shop"`},
-		"headers as bytes":       {columns: columns{{varbinary("headers"), text("\xac\xed")}}, want: `outbox_id="7"`},
-		"headers as a number":    {columns: columns{{ofType("headers", event.ColumnLong, 0), integer(3)}}, want: `outbox_id="7"`},
+		"the recommended table": {columns: columns{inJSON, key}, want: `idempotency_key="once" source="shop"`},
+		"headers as text":       {columns: columns{inText}, want: `outbox_id="7" source="shop"`},
+		"headers as bytes":      {columns: columns{{varbinary("headers"), text("\xac\xed")}}, want: `outbox_id="7"`},
+		"headers as a number": {
+			columns: columns{{ofType("headers", event.ColumnLong, 0), integer(3)}}, want: `outbox_id="7"`,
+		},
 		"a key that may be NULL": {columns: columns{nullableKey}, want: `idempotency_key=NULL outbox_id="7"`},
 		"the rule spreads the column": {
 			rule: router.Rule{Headers: spread}, columns: columns{inJSON}, want: `outbox_id="7" source="shop"`,

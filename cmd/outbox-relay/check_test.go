@@ -23,7 +23,6 @@ func TestCheckReportsAndEndsWithTheResult(t *testing.T) {
 	}
 	holds(t, c.out.String(), []string{"source " + m.Addr() + "\n", "  ok       login ", "'relay'@'%' with TLS", "  ok       table " + db + ".o ", "kafka\n", "  warning  topic " + topic,
 		"\n           fix  in production, use three replicas", "checkpoint\n", "spool\n", " 0 failed, 0 unknown\n"})
-	holds(t, c.out.String(), []string{"  ok       compression "})
 	if strings.Contains(c.out.String(), "\x1b") || c.err.String() != "" {
 		t.Errorf("colours without a terminal, or noise:\n%q\n%s", c.out.String(), c.err.String())
 	}

@@ -80,12 +80,12 @@ func TestQuickStart(t *testing.T) {
 func listedPrograms(t *testing.T, section string, m *sandbox.MySQL) string {
 	t.Helper()
 	dir := t.TempDir()
-	for _, name := range []string{"go", "mysql", "kafka-console-consumer.sh", "mkdir"} {
+	for _, name := range []string{"go", "mysql", "kafka-topics.sh", "kafka-console-consumer.sh", "mkdir"} {
 		path, err := exec.LookPath(name)
 		switch name {
 		case "mysql":
 			path, err = m.Tool(t, name), nil
-		case "kafka-console-consumer.sh":
+		case "kafka-topics.sh", "kafka-console-consumer.sh":
 			path, err = sandbox.KafkaTool(t, name), nil
 		}
 		sandbox.Require(t, err)

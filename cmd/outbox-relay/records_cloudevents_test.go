@@ -72,35 +72,3 @@ func TestEventsOfRealRows(t *testing.T) {
 		t.Errorf("value %s", value)
 	}
 }
-
-func TestCheckWarnsOfEventIDsThatMySQLCanReuse(t *testing.T) {
-	t.Parallel()
-	m, k := sandbox.SharedMySQL(t), sandbox.SharedKafka(t)
-	db, topic := m.NewDatabase(t), k.NewTopic(t, 1, nil)
-	const serial, key = "id SERIAL PRIMARY KEY", ", idempotency_key CHAR(36) NOT NULL"
-	cases := []struct{ table, columns, rule, want string }{
-		{"by_default", serial + key, "preset: cloudevents", "warning"},
-		{"structured", serial + key, "preset: cloudevents, cloudevents: {mode: structured}", "warning"},
-		{"advised", serial + key, `preset: cloudevents, cloudevents: {id: "{idempotency_key}"}`, ""},
-		{"mapped", serial + key, "preset: cloudevents, columns: {id: idempotency_key}", ""},
-		{"uuids", "id CHAR(36) PRIMARY KEY" + key, "preset: cloudevents", ""},
-		{"no_key", serial, "preset: cloudevents", ""},
-		{"null_key", serial + ", idempotency_key CHAR(36)", "preset: cloudevents", ""},
-		{"plain", serial + key, "preset: outbox", ""},
-	}
-	text := fmt.Sprintf("source: {address: %q, user: relay, password: relay, start: latest}\n", m.Addr()) +
-		fmt.Sprintf("kafka: {brokers: [%q]}\ntables:\n", k.Addrs()[0])
-	for _, c := range cases {
-		mysqlExec(t, m, fmt.Sprintf("CREATE TABLE %s.%s (%s, aggregate_type TEXT, aggregate_id TEXT, event_type TEXT, "+
-			"payload JSON)", db, c.table, c.columns))
-		text += fmt.Sprintf("  - {table: %s.%s, topic: %s, %s}\n", db, c.table, topic, c.rule)
-	}
-	states, advice := newSite(t, text).items()
-	for _, c := range cases {
-		name := db + "." + c.table
-		if got := states["event ids of "+name]; got != c.want || states["table "+name] != "ok" {
-			t.Errorf("%s: the table is %q and its ids are %q, want ok and %q", c.table, states["table "+name], got, c.want)
-		}
-	}
-	wantCount(t, strings.Join(advice, "\n"), `cloudevents.id to "{idempotency_key}"`, 2)
-}

@@ -289,16 +289,6 @@ func TestAHaltedRelayWithoutAFileSurvivesSIGHUPAndItsAdviceWorks(t *testing.T) {
 	}
 }
 
-func TestAHeadersColumnIsNotLeftOutSilently(t *testing.T) {
-	t.Parallel()
-	r := newTrial(t, sandbox.SharedMySQL(t))
-	mysqlExec(t, r.m, "CREATE TABLE "+r.db+".p "+outboxColumns, "ALTER TABLE "+r.db+".p ADD headers JSON")
-
-	log := r.types(0, r.line(runOnce, "o", "p", "absent"))
-	wantCount(t, log, "a headers column is not published", 1)
-	holds(t, log, []string{`with init" table=` + r.db + ".p\n"})
-}
-
 func TestBrokersTakeTheSASLPasswordFromItsVariable(t *testing.T) {
 	const password = `a: "b" ${env:C}`
 	t.Setenv("KAFKA_SASL_PASSWORD", password)

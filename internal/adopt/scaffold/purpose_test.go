@@ -69,7 +69,7 @@ func TestTheFileRepeatsNoDefault(t *testing.T) {
 		}
 
 		file, _ := p.YAML()
-		for _, key := range []string{"compression", "audit", "create_topics", "headers", "{aggregate", "preset", "token_file"} {
+		for _, key := range strings.Fields("compression audit create_topics headers {aggregate preset token_file") {
 			if strings.Contains(string(file), key) {
 				t.Errorf("the file mentions %s:\n%s", key, file)
 			}

@@ -90,8 +90,8 @@ func dropEmpty(object map[string]any) {
 }
 
 // forRollback returns the rule by which release 0.11.0 judges the records of t after a rollback. That release cannot
-// build the optional headers, and would report the records as different. So the rule gets a header from a column that no
-// table has, which makes the release compare only the topic, the key, the id and the value.
+// build the optional headers, and would report the records as different. So the rule gets a header from a column that
+// no table has, which makes the release compare only the topic, the key, the id and the value.
 func forRollback(t config.Table) config.Table {
 	if !hasOptionalHeaders(t) {
 		return t

@@ -87,7 +87,10 @@ func TestStoredRulesKeepTheirMeaning(t *testing.T) {
 		want, afterRollback string
 	}{
 		{config.Table{Preset: "outbox"}, "outbox.event.a.b source=shop", "outbox.event.a.b"},
-		{config.Table{Preset: "outbox", Columns: map[string]string{"headers": "none"}}, "outbox.event.a.b", "outbox.event.a.b"},
+		{
+			config.Table{Preset: "outbox", Columns: map[string]string{"headers": "none"}},
+			"outbox.event.a.b", "outbox.event.a.b",
+		},
 		{
 			config.Table{Preset: "cloudevents", CloudEvents: events},
 			"outbox.event.a.b ce_id=once outbox_id=7 source=shop", "outbox.event.a.b ce_id=once",

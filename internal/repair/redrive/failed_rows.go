@@ -378,9 +378,9 @@ func (o *Outbox) findCandidateRows(
 	return rows, searched, nil
 }
 
-// candidateFor returns a row's candidateRow and fingerprint, or nil if no dead letter has that fingerprint. The first of
-// routers has today's rules. Earlier rules count only if a dead letter also has their headers, and they are skipped if
-// they no longer fit the table.
+// candidateFor returns a row's candidateRow and fingerprint, or nil if no dead letter has that fingerprint. The first
+// of routers has today's rules. Earlier rules count only if a dead letter also has their headers, and they are skipped
+// if they no longer fit the table.
 func candidateFor(
 	ctx context.Context, routers []failedRowRouter, row *afterpublish.FailedRow, all deadLetterIndex,
 ) (chosen *candidateRow, chosenFor fingerprint, _ error) {

@@ -115,6 +115,9 @@ func TestCommandsAndFlags(t *testing.T) {
 }
 
 // What the release prints has every key with its default.
+// changedDefault matches the keys whose new defaults the changelog announces.
+var changedDefault = regexp.MustCompile(`kafka\.(compression|create_topics\.replication_factor)$|cloudevents\.id$`)
+
 func TestConfigurationKeysAndDefaults(t *testing.T) {
 	t.Parallel()
 	const least = `
@@ -129,7 +132,8 @@ tables: [{table: a.a}, {table: a.b, preset: debezium}, {table: a.c, preset: clou
 		return run(t, dir, b.binary, "config", "print")
 	}
 	eachRelease(t, func(t *testing.T, released *build) {
-		files := []string{least, effective(t, released, least), run(t, "", released.binary, "config", "example")}
+		printed := effective(t, released, least)
+		files := []string{least, printed, run(t, "", released.binary, "config", "example")}
 		if released != first {
 			files = append(files, strings.Replace(least, "{user: relay}", "{user: relay, mode: poll}", 1))
 		}
@@ -137,7 +141,12 @@ tables: [{table: a.a}, {table: a.b, preset: debezium}, {table: a.c, preset: clou
 			for i, text := range files {
 				var tree any
 				must(t, yaml.Unmarshal([]byte(effective(t, b, text)), &tree))
-				leaves("", tree, func(path string, value any) { s.add("configuration", i, path, value) })
+				leaves("", tree, func(path string, value any) {
+					// A changed default must still be kept by the files that write it out, such as the printed one.
+					if !changedDefault.MatchString(path) || text == printed {
+						s.add("configuration", i, path, value)
+					}
+				})
 			}
 		})
 	})

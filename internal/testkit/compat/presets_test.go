@@ -18,8 +18,8 @@ import (
 	"outbox-relay/relay"
 )
 
-// The presets of release 0.11.0 leave out the headers column, and give a CloudEvent the row's id. The tests in this file
-// replace that release by today's build, and the reverse, while rows are written, audited and deleted.
+// The presets of release 0.11.0 leave out the headers column, and give a CloudEvent the row's id. The tests in this
+// file replace that release by today's build, and the reverse, while rows are written, audited and deleted.
 
 func TestThePresetsChangeDuringAStall(t *testing.T) {
 	t.Parallel()
@@ -77,6 +77,36 @@ func TestThePresetsChangeBeforeTheAudit(t *testing.T) {
 		stop()
 		s.wantAllDelivered(to, s.startDaemon(to, nil), stopWriting, "", s.topic)
 	})
+}
+
+// Release 0.11.0 ran such a file without the audit, and let any local user control the relay.
+func TestAPairWithoutTokenOrAuditUpgradesOneInstanceAtATime(t *testing.T) {
+	t.Parallel()
+	need(t, eleventh)
+	s := newPresetSite(t, "outbox")
+	file := filepath.Join(s.dir, "outbox-relay.yaml")
+	text, err := os.ReadFile(file)
+	must(t, err)
+	pair := strings.Replace(string(text), "audit: {enabled: true, delay: 1s}", "checkpoint: {store: mysql}", 1)
+	must(t, os.WriteFile(file, []byte(pair), 0o600))
+
+	start := func(b *build, role string, flags ...string) *sandbox.Daemon {
+		daemon := s.startDaemon(b, flags)
+		s.awaitStatus(string(daemon.Endpoint()), "the role "+role, func(status relay.Status) bool {
+			return status.Ready && string(status.Role) == role
+		})
+		return daemon
+	}
+	active, standby := start(eleventh, "active"), start(eleventh, "standby")
+	stopWriting := s.keepWriting(s.topic)
+	sandbox.Eventually(t, "some records", func() bool { return len(consume(t, s.topic)) > 10 })
+
+	must(t, standby.StopCleanly(t.Context()))
+	standby = start(current, "standby", "--set=audit.delay=1s")
+	must(t, active.StopCleanly(t.Context()))
+	s.awaitAudited(string(standby.Endpoint()), 1)
+	start(current, "standby", "--set=audit.delay=1s")
+	s.wantAllDelivered(current, standby, stopWriting, "", s.topic)
 }
 
 func TestCheckShowsWhatAnUpgradeChanges(t *testing.T) {
