@@ -77,6 +77,22 @@ func TestTheFileRepeatsNoDefault(t *testing.T) {
 	}
 }
 
+func TestAnEventHasAnIDThatSpringDoesNotReplace(t *testing.T) {
+	for columns, want := range map[string]string{
+		"id serial, payload json":                "id outbox_id",
+		"id serial, payload json, event_id char": "id event_id",
+		"id serial, aggregate_type char, aggregate_id char, event_type char, payload json": "", // the preset adds it
+	} {
+		var names []string
+		for _, h := range propose(t, config.ModeBinlog, "", newTable("a.outbox", columns)).Config.Tables[0].Headers {
+			names = append(names, h.Name)
+		}
+		if got := strings.Join(names, " "); got != want {
+			t.Errorf("the rule for (%s) has the headers %q, want %q", columns, got, want)
+		}
+	}
+}
+
 func TestOmittedRowsAreAWarning(t *testing.T) {
 	outbox := newTable("a.outbox", "id serial, payload json")
 	p := propose(t, config.ModeBinlog, "", outbox)

@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -131,7 +132,8 @@ func (s *layoutSite) wantRecords(t *testing.T, config, want string, sets ...stri
 		sandbox.Require(t, json.Unmarshal([]byte(line), &r))
 		text := fmt.Sprintf("%v %v %v", r.Topic, r.Key, r.Value)
 		for _, h := range r.Headers {
-			if h[0] != router.PositionHeader {
+			repeatsID := h[0] == router.RowIDHeader && slices.Contains(r.Headers, [2]string{"id", h[1]})
+			if h[0] != router.PositionHeader && !repeatsID {
 				text += " " + h[0] + "=" + h[1]
 			}
 		}
