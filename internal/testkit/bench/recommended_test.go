@@ -44,6 +44,10 @@ func TestTheMeasuredConfigurationIsTheOneThatInitPrints(t *testing.T) {
 	printed.Source.TLS, printed.Kafka.TLS = measured.Source.TLS, measured.Kafka.TLS
 	// A run must not wait for an operator, nor a whole minute for the audit.
 	printed.OnHalt, printed.Audit.Delay = measured.OnHalt, shortDelay
+	// The benchmark writes out what the preset does, so that an earlier release publishes the same records.
+	if rule := &printed.Tables[0]; rule.Topic == "" && len(rule.Headers) == 0 {
+		rule.Topic, rule.Headers = "outbox.event.{aggregate_type|topic}", []config.Header{{Name: "*", Value: "{headers}"}}
+	}
 
 	if got, want := config.Print(measured), config.Print(printed); string(got) != string(want) {
 		t.Errorf("the benchmark measures\n%s\nand init prints\n%s", got, want)
