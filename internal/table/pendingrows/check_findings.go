@@ -185,6 +185,11 @@ func (l *layout) zoneFinding(ctx context.Context, c *conn) (*checks.Result, erro
 	if !hasCreated || publishedIsNewer {
 		smallestAge = publishedAge
 	}
+	// The relay writes published_at in the zone that it assumes, so only created_at can confirm that zone.
+	lastRowAge := smallestAge
+	if hasCreated {
+		lastRowAge = createdAge
+	}
 
 	f := l.newFinding(checks.Warning, reasonZone, "DATETIME values are read and written in "+l.zoneName(offset), setZone)
 
@@ -194,7 +199,7 @@ func (l *layout) zoneFinding(ctx context.Context, c *conn) (*checks.Result, erro
 		f.What += fmt.Sprintf(", but the last rows are dated %s in the future", quote.Span(-smallestAge.Round(time.Minute)))
 	case early > zoneSlack && early < zoneSpan:
 		f.What += fmt.Sprintf(", but a row was published %s before it was created", quote.Span(early.Round(time.Minute)))
-	case offset != 0 && l.Policy.Zone == nil && sampled && smallestAge > zoneSlack:
+	case offset != 0 && l.Policy.Zone == nil && sampled && lastRowAge > zoneSlack:
 		f.What += ", and no recent row confirms that the application uses the same zone"
 	case offset != 0 && l.Policy.Zone != nil && stamped != "":
 		f.What += ", but the records' timestamps take " + stamped + " for UTC"
@@ -202,7 +207,7 @@ func (l *layout) zoneFinding(ctx context.Context, c *conn) (*checks.Result, erro
 	default:
 		f.State, f.Steps = checks.OK, nil
 		if sampled {
-			f.What += fmt.Sprintf("; in that zone, the last row is %s old", quote.Span(smallestAge))
+			f.What += fmt.Sprintf("; in that zone, the last row is %s old", quote.Span(lastRowAge))
 		}
 	}
 	return f, nil

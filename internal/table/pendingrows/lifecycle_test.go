@@ -372,6 +372,20 @@ func TestCheckNoticesAnotherTimeZone(t *testing.T) {
 	}
 }
 
+//tier:long
+func TestTheRelaysOwnMarkDoesNotConfirmTheTimeZone(t *testing.T) {
+	t.Parallel()
+	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{Args: []string{"--default-time-zone=+09:00"}})
+	const east = "UTC_TIMESTAMP() + INTERVAL 9 HOUR"
+	for createdAt, want := range map[string]checks.State{"UTC_TIMESTAMP()": checks.Warning, east: checks.OK} {
+		f := newFixture(t, m, leased+", created_at DATETIME, published_at DATETIME")
+		f.exec("INSERT INTO outbox (created_at, published_at) VALUES (" + createdAt + ", " + east + ")")
+		if found := f.finding("time zone"); found.State != want {
+			t.Errorf("with rows created at %s: got %s, %s", createdAt, found.State, found.What)
+		}
+	}
+}
+
 func TestClaimKeepsColumnsWithOnUpdate(t *testing.T) {
 	onEachServer(t, func(t *testing.T, m *sandbox.MySQL) {
 		f := newFixture(t, m, leased+", created_at DATETIME ON UPDATE NOW()")
