@@ -79,6 +79,10 @@ func poisonSamples(t *testing.T, s *golden.Section) {
 			rule: router.Rule{Topic: "outbox.event.{aggregate_type}"},
 		},
 		{title: "The topic's name would lose a letter", column: "aggregate_type", value: "Bestätigung"},
+		{
+			title: "The headers column is invalid", column: "payload", value: "[1]",
+			rule: router.Rule{Columns: map[string]string{"headers": "payload"}},
+		},
 		{title: "No rule matches", rule: router.Rule{When: map[string][]string{"event_type": {"paid"}}}},
 		{title: "The row exceeds limits.row", meta: router.Meta{Size: 20 << 20, Limit: 16 << 20}},
 		{

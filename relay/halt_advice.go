@@ -50,6 +50,8 @@ func ruleRemedy(p *router.Poison) string {
 		return fallback + ", or set " + rule + ".tombstone to true if NULL should delete the key, and reload"
 	case template && (p.Reason == router.ReasonNullTopic || p.Reason == router.ReasonNullInTemplate):
 		return fallback + " and reload"
+	case p.Reason == router.ReasonInvalidHeaders && p.Field == router.PresetHeadersField:
+		return "to stop publishing the members of this column, add columns: {headers: none} to " + rule + " and reload"
 	case template && p.Reason == router.ReasonInvalidTopic:
 		return "make the name valid with the filter |topic or |replace in " + field + " and reload"
 	}

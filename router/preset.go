@@ -20,6 +20,8 @@ const (
 	RowIDHeader = "outbox_id"
 	// Omitted is the value in [Rule.Columns] that turns off HeadersColumn or RowIDHeader.
 	Omitted = "none"
+	// PresetHeadersField is the field that an error names if the members of HeadersColumn cannot become headers.
+	PresetHeadersField = "columns." + HeadersColumn
 
 	idempotencyKey = "idempotency_key"
 )
@@ -72,9 +74,9 @@ const (
 // presetHeader compiles one header of a preset. ok is false if the rule has turned the header off.
 func (c *compiler) presetHeader(h presetHeader, presetName string) (_ header, ok bool) {
 	// Rule.Columns knows a header by its name, and the spread headers by their column.
-	setting := h.name
+	setting, field := h.name, "headers of preset "+presetName
 	if h.name == spreadName {
-		setting = h.column
+		setting, field = h.column, PresetHeadersField
 	}
 	if slices.Contains(c.omitted, setting) {
 		return header{}, false
@@ -84,7 +86,6 @@ func (c *compiler) presetHeader(h presetHeader, presetName string) (_ header, ok
 	if own, renamed := c.renamed[setting]; renamed {
 		value, h.when = template{parts: []part{own}}, always
 	}
-	field := "headers of preset " + presetName
 	return header{name: h.name, value: value, spread: h.name == spreadName, when: h.when, field: field}, true
 }
 

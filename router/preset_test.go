@@ -78,6 +78,17 @@ func TestPresetsAdaptToTheTable(t *testing.T) {
 			rule:    router.Rule{Columns: names{"headers": "metadata", "id": "aggregate_id"}},
 			columns: columns{inJSON, metadata}, want: `outbox_id="k" tenant="acme"`,
 		},
+		"members with the names of other headers": {
+			columns: columns{nullableKey, {varchar("headers"), text(`{"outbox_id": "x", "idempotency_key": "own"}`)}},
+			want:    `idempotency_key=NULL outbox_id="7" idempotency_key="own"`,
+		},
+		"such members, if the rule asks for them": {
+			rule:    router.Rule{Headers: spread},
+			columns: columns{{varchar("headers"), text(`{"outbox_id": "x"}`)}}, want: `outbox_id="7" outbox_id="x"`,
+		},
+		"a member with the name of the event's id": {
+			rule: cloudEvents("", nil), columns: columns{{varchar("headers"), text(`{"ce_id": "x"}`)}}, want: `ce_id="7"`,
+		},
 		"no preset": {
 			rule: router.Rule{Preset: "none", Topic: "t", Key: "k", Value: "v"}, columns: columns{inJSON},
 		},

@@ -31,9 +31,16 @@ func (w *writer) spread(h *boundHeader) {
 	} else {
 		rec.scratch, _, err = w.router.paths.Text(rec.scratch[:0], text, wholeDocument)
 	}
+
+	// A preset publishes the column without being asked, so a member must not take the place of the event's id or type.
+	// Many clients return the last header of a name.
+	var taken []Header
+	if h.field == PresetHeadersField {
+		taken = rec.Headers
+	}
 	isObject := jsonpath.Members(rec.scratch, func(name, value []byte) {
 		if err == nil {
-			err = w.spreadMember(name, value)
+			err = w.spreadMember(name, value, taken)
 		}
 	})
 	if err == nil && !isObject && string(rec.scratch) != "null" && string(rec.scratch) != "[]" {
@@ -45,12 +52,19 @@ func (w *writer) spread(h *boundHeader) {
 	}
 }
 
-// spreadMember adds the header for one member. name and value are JSON texts.
-func (w *writer) spreadMember(name, value []byte) error {
+// spreadMember adds the header for one member, unless a header in taken has its name and a value. name and value are
+// JSON texts.
+func (w *writer) spreadMember(name, value []byte, taken []Header) error {
 	rec := w.rec
 	from := len(rec.buf)
 	rec.buf = jsonpath.AppendUnquoted(rec.buf, name)
 	name, rec.buf = rec.buf[from:], rec.buf[:from]
+
+	for i := range taken {
+		if taken[i].Key == string(name) && !taken[i].Null {
+			return nil
+		}
+	}
 
 	key, found := w.router.headerNames.lookup(name)
 	if !found {
