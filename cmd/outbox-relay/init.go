@@ -100,8 +100,8 @@ still differs. Without this flag, init does not contact Kafka`)
 	c.Flags().StringArrayVar(&pending, "pending", nil,
 		"an SQL condition for the rows that your existing publisher has not sent yet")
 	c.Flags().BoolVar(&production, "production", false,
-		`print the production configuration: the checkpoint is stored in MySQL, the audit is on,
-topics are not created, and published rows are DELETED one day after their commit.
+		`print the production configuration, which needs write privileges: the checkpoint is stored
+in MySQL, and published rows are DELETED one day after their commit.
 Rows are not deleted in poll mode, or if the table seems to have another publisher.
 If the server has no usable binlog or no GTIDs, init says what to change and exits with 1.
 If the relay already runs, keep its file and add the lines that "outbox-relay check" prints`)

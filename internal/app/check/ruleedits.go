@@ -2,6 +2,8 @@ package check
 
 import (
 	"context"
+	"errors"
+	"slices"
 	"time"
 
 	"outbox-relay/checkpoint"
@@ -26,6 +28,7 @@ import (
 const (
 	comparedRows    = 100              // for one group of tables
 	minComparedRows = 10               // for one table of a large group, in which only some of the tables are read
+	comparedBinlog  = time.Hour        // how far back the binlog is read if the tables are empty
 	compareTimeout  = 20 * time.Second // for all groups together, because a reload waits for the checks
 )
 
@@ -62,6 +65,10 @@ func checkRuleEdits(
 			halts: func(rule int) bool { return setup.PoisonOfRule(cfg, rule).Policy == config.PolicyHalt },
 		}
 		err := compareRecentRows(ctx, &c, group.Tables)
+		// A reload waits for the checks, so only an upgrade is worth reading the binlog.
+		if err == nil && c.rows == 0 && edits.Upgrade && c.after.Binlog != nil {
+			err = compareDeletedRows(ctx, &c, group.Tables)
+		}
 		items = append(items, areaRules.items(c.results(group.Name, err))...)
 	}
 	return items
@@ -86,6 +93,30 @@ func compareRecentRows(ctx context.Context, c *editComparison, tables []outboxre
 		}
 	}
 	return firstErr
+}
+
+// compareDeletedRows passes rows from the binlog to c, for tables whose rows are deleted as soon as they are published.
+func compareDeletedRows(ctx context.Context, c *editComparison, tables []outboxread.Table) error {
+	errEnough := errors.New("enough rows")
+	visit := func(row *outboxread.Row) error {
+		name := c.after.TableOf(row)
+		if !slices.ContainsFunc(tables, func(t outboxread.Table) bool { return t.Name == name }) {
+			return nil
+		}
+		if err := c.add(ctx, row); err != nil || c.rows < comparedRows {
+			return err
+		}
+		return errEnough
+	}
+
+	err := c.after.ReadBinlog(ctx, outboxread.Selection{Since: c.now.Add(-comparedBinlog)}, visit)
+	if errors.Is(err, outboxread.ErrPurged) { // the binlog is shorter than that
+		err = c.after.ReadBinlog(ctx, outboxread.Selection{}, visit)
+	}
+	if errors.Is(err, errEnough) {
+		return nil
+	}
+	return err
 }
 
 // cachedPartitions returns a function that counts a topic's partitions. The count is 0 if the topic does not exist or

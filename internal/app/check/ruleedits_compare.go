@@ -29,7 +29,8 @@ var (
 	stepConsumers = problem.Do("before you apply the change, make sure that your consumers expect this")
 	stepRule      = problem.Do("correct the rule, unless such rows should no longer be published")
 
-	stepUpgrade = problem.Do("before you upgrade, follow the steps for this release in CHANGELOG.md")
+	stepUpgrade = problem.Do("keep the earlier records with the upgrade step in CHANGELOG.md, or correct the application")
+	stepHeaders = problem.Do("to keep the column unpublished, add columns: {headers: none} to the rule")
 	stepCodec   = problem.Do("to keep compressing, set kafka.compression: lz4; or raise the topic's max.message.bytes")
 
 	stepRepeatedHeader = problem.Do("choose another name, because a consumer may read either of the two headers")
@@ -49,6 +50,7 @@ type editEffect struct {
 
 var (
 	haltsRelay      = &editEffect{checks.Failed, "would halt the relay at %s", stepUpgrade}
+	haltsAtHeaders  = &editEffect{checks.Failed, "would halt the relay at %s", stepHeaders}
 	haltsAtSize     = &editEffect{checks.Failed, "would halt the relay at %s", stepCodec}
 	makesTooLarge   = &editEffect{checks.Warning, "turns %s into poison rows", stepCodec}
 	makesPoison     = &editEffect{checks.Warning, "turns %s into poison rows", stepRule}
@@ -59,6 +61,7 @@ var (
 	mayMove         = &editEffect{checks.Warning, "may move %s to another partition", stepKey}
 	removesHeaders  = &editEffect{checks.Warning, "removes headers from %s", stepConsumers}
 	repeatsHeader   = &editEffect{checks.Warning, "repeats the name of a header in %s", stepRepeatedHeader}
+	changesEventID  = &editEffect{checks.Warning, "changes the id of the CloudEvent of %s", stepConsumers}
 	publishesRow    = &editEffect{checks.OK, "makes the relay publish %s", stepConsumers}
 	addsHeaders     = &editEffect{checks.OK, "adds headers to %s", stepConsumers}
 	changesHeader   = &editEffect{checks.OK, "changes a header of %s", stepConsumers}
@@ -68,9 +71,9 @@ var (
 
 	// editEffects has the order of the report.
 	editEffects = []*editEffect{
-		haltsRelay, haltsAtSize, makesTooLarge,
+		haltsRelay, haltsAtHeaders, haltsAtSize, makesTooLarge,
 		makesPoison, ignoresRow, changesTopic, changesKey, movesPartition, mayMove, removesHeaders, repeatsHeader,
-		publishesRow, addsHeaders, changesHeader, reordersHeaders, changesValue, changesTime,
+		changesEventID, publishesRow, addsHeaders, changesHeader, reordersHeaders, changesValue, changesTime,
 	}
 )
 
@@ -123,7 +126,11 @@ func (c *editComparison) add(ctx context.Context, row *outboxread.Row) error {
 	wasIgnored, isIgnored := old == nil && oldPoison == nil, edited == nil && poison == nil
 	switch {
 	case poison != nil && oldPoison == nil && c.upgrade && c.halts(poison.Rule):
-		c.note(haltsRelay, "for %s, %s", describePoison(poison))
+		effect := haltsRelay
+		if poison.Reason == router.ReasonInvalidHeaders {
+			effect = haltsAtHeaders
+		}
+		c.note(effect, "for %s, %s", describePoison(poison))
 	case poison != nil && oldPoison == nil:
 		c.note(makesPoison, "for %s, %s", poison.Detail)
 	case isIgnored && !wasIgnored:
@@ -139,12 +146,16 @@ func (c *editComparison) add(ctx context.Context, row *outboxread.Row) error {
 	return nil
 }
 
-// describePoison says why a row is poison, and names the column if one is at fault.
+// describePoison says why a row is poison, with the column and the cause if there are any.
 func describePoison(p *router.Poison) string {
-	if p.Column == "" {
-		return p.Detail
+	text := p.Detail
+	if p.Column != "" {
+		text = "column " + p.Column + ": " + text
 	}
-	return p.Detail + " (column " + p.Column + ")"
+	if p.Err != nil {
+		text += ": " + p.Err.Error()
+	}
+	return text
 }
 
 // compareSize notes a record that Kafka accepted only because the earlier release compressed it.
@@ -215,7 +226,9 @@ func (c *editComparison) compareHeaders(old, edited []router.Header) {
 			removed = append(removed, h)
 			continue
 		}
-		if !changed && !sameBytes(h.Value, added[i].Value) {
+		if differs := !sameBytes(h.Value, added[i].Value); differs && h.Key == "ce_id" { // consumers deduplicate by it
+			c.note(changesEventID, "for %s, %s would become %s", shownBytes(h.Value), shownBytes(added[i].Value))
+		} else if differs && !changed {
 			changed = true
 			c.note(changesHeader, "for %s, %s would change from %s to %s",
 				shownBytes([]byte(h.Key)), shownBytes(h.Value), shownBytes(added[i].Value))

@@ -10,6 +10,15 @@ import (
 	"outbox-relay/router"
 )
 
+func TestANewEventIDIsAWarning(t *testing.T) {
+	t.Parallel()
+	withID := func(id string) settings { return settings{"preset": "cloudevents", "cloudevents": settings{"id": id}} }
+	got := described(t, comparisonOf(t, withID("{id}"), withID("{tenant}")), sampleRow(1))
+	if len(got) != 1 || !strings.HasPrefix(got[0], "warning: the edit changes the id of the CloudEvent") {
+		t.Errorf("got %q", got)
+	}
+}
+
 func TestAnUpgradeFailsOnlyIfARowWouldHaltTheRelay(t *testing.T) {
 	t.Parallel()
 	const object = `{"source": "shop"}`

@@ -57,6 +57,9 @@ func FindRuleEdits(ctx context.Context, cfg *config.Config, stored *checkpoint.C
 	in := Inspector{cfg: cfg, readerConfig: cfg, rows: rows}
 	edits := RuleEdits{Before: in.readerFor(&earlier), After: WithBinlog(rows, *cfg), Upgrade: setup.UpgradeChanges(last)}
 	if edits.Before != nil { // nil if the stored rules do not compile, as when a later release has written them
+		if edits.Upgrade { // the earlier release also left out the padding of ZEROFILL and FLOAT(M,D)
+			edits.Before = edits.Before.WithoutPadding()
+		}
 		edits.Groups = groupEditedTables(&earlier, cfg, rows.Tables, rows.FoldCase || cfg.Source.IgnoreTableCase)
 	}
 	return edits, nil

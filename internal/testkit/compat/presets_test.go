@@ -116,20 +116,26 @@ func TestCheckShowsWhatAnUpgradeChanges(t *testing.T) {
 	check := func(flags ...string) (string, error) {
 		return output(s.dir, current.binary, append([]string{"check", "--json"}, flags...)...)
 	}
+	s.sql("ALTER TABLE outbox MODIFY id INT(5) ZEROFILL AUTO_INCREMENT")
 	must(t, s.write(t.Context(), s.topic, 0))
 	run(t, s.dir, eleventh.binary, "run", "--until-caught-up", "--set=audit.delay=1h")
-	if report, err := check(); err != nil || !strings.Contains(report, "the upgrade adds headers to 1 of 1") {
-		t.Errorf("check does not announce the new headers: %v\n%s", err, report)
+	report, err := check()
+	announcesHeaders := strings.Contains(report, "the upgrade adds headers to 1 of 1")
+	if err != nil || !announcesHeaders || !strings.Contains(report, "00001") {
+		t.Errorf("check does not announce the new headers and the padded id: %v\n%s", err, report)
 	}
 
 	s.sql("UPDATE outbox SET payload = JSON_QUOTE(REPEAT('x', 1500000))")
 	if report, err := check(); err == nil || !strings.Contains(report, "only if it is compressed") {
 		t.Errorf("check passes although a row needs LZ4: %v\n%s", err, report)
 	}
-	_, err := check("--set=kafka.compression=lz4")
+	_, err = check("--set=kafka.compression=lz4")
 	must(t, err)
 
-	s.sql(`UPDATE outbox SET payload = '0', headers = '"text"'`)
+	// Only the binlog has the next row.
+	s.sql(`INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload, headers, idempotency_key)
+		SELECT aggregate_type, aggregate_id, event_type, '0', '"text"', 'other' FROM outbox`)
+	s.sql("DELETE FROM outbox")
 	if report, err := check(); err == nil || !strings.Contains(report, "the upgrade would halt the relay") {
 		t.Errorf("check passes although a row's headers are not an object: %v\n%s", err, report)
 	}
