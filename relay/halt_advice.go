@@ -51,7 +51,7 @@ func ruleRemedy(p *router.Poison) string {
 	case template && (p.Reason == router.ReasonNullTopic || p.Reason == router.ReasonNullInTemplate):
 		return fallback + " and reload"
 	case p.Reason == router.ReasonInvalidHeaders && p.Field == router.PresetHeadersField:
-		return "to stop publishing the members of this column, add columns: {headers: none} to " + rule + " and reload"
+		return "leave the column out by adding columns: {headers: none} to " + rule + ", and reload"
 	case template && p.Reason == router.ReasonInvalidTopic:
 		return "make the name valid with the filter |topic or |replace in " + field + " and reload"
 	}

@@ -156,7 +156,7 @@ func TestAnOutageSendsOneNotification(t *testing.T) {
 	expect("NotPublishing firing")
 	must(t, k.Start(t.Context()))
 	expect("NotPublishing resolved")
-	insert("no topic has this name")
+	insert("订单") // no topic can have these letters
 	expect("Halted firing")
 	expectNoTicket()
 }

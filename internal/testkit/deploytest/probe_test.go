@@ -191,7 +191,7 @@ func TestALeaderThatIsPausedOrHaltedPassesUnlessMisconfigured(t *testing.T) {
 	s := newTwoShards(t)
 	first, config := s.start(t)
 	first.waitPasses(t)
-	poison := "INSERT INTO " + s.table + " VALUES (NULL, 'not a topic', 'k', 'Placed', '{}')"
+	poison := "INSERT INTO " + s.table + " VALUES (NULL, 'Bestätigung', 'k', 'Placed', '{}')"
 	must(t, s.servers[0].Exec(t.Context(), poison))
 	first.passesUntil(t, 0, func(st relay.Status) bool { return st.Cause == relay.CauseHalted })
 	output(t, exec.Command(relayBinary(t), "pause", "--source=b", "--config", config,
