@@ -37,6 +37,9 @@ func ReadOutbox(ctx context.Context, db *sql.DB, q OutboxQuery, v *Validator) (r
 	}
 	columns := append([]string{"aggregate_type", "aggregate_id", "payload"}, headers...)
 	for i := range columns {
+		if columns[i] == rowIDHeader {
+			columns[i] = "id"
+		}
 		columns[i] = sqlname.Quote(columns[i])
 	}
 	statement := "SELECT " + strings.Join(columns, ", ") + " FROM " + q.Table
@@ -85,20 +88,28 @@ func ReadOutbox(ctx context.Context, db *sql.DB, q OutboxQuery, v *Validator) (r
 	return rows, nil
 }
 
-// headers gives the columns that become headers, the id first.
+// rowIDHeader repeats the id unless every row has an idempotency key.
+const rowIDHeader = "outbox_id"
+
+// headers gives the names of the headers, the id first. All but rowIDHeader are named after their columns.
 func (q OutboxQuery) headers(ctx context.Context, db *sql.DB) ([]string, error) {
 	found, err := db.QueryContext(ctx, "SELECT * FROM "+q.Table+" LIMIT 0")
 	if err != nil {
 		return nil, err
 	}
 	defer found.Close()
-	columns, err := found.Columns()
+	columns, err := found.ColumnTypes()
 	if err != nil {
 		return nil, err
 	}
 	headers := []string{"id", "event_type", "aggregate_type"}
-	if slices.Contains(columns, "idempotency_key") {
+	mayLackKey := true
+	if i := slices.IndexFunc(columns, func(c *sql.ColumnType) bool { return c.Name() == "idempotency_key" }); i >= 0 {
 		headers = append(headers, "idempotency_key")
+		mayLackKey, _ = columns[i].Nullable()
+	}
+	if mayLackKey {
+		headers = append(headers, rowIDHeader)
 	}
 	return append(headers, q.Headers...), found.Err()
 }

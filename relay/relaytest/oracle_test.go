@@ -2,6 +2,7 @@ package relaytest_test
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -34,7 +35,8 @@ func TestReadOutbox(t *testing.T) {
 	publish := func(n int, topic, key, value string, headers ...any) {
 		t.Helper()
 		m := &sarama.ProducerMessage{Topic: prefix + topic, Key: sarama.StringEncoder(key), Value: sarama.StringEncoder(value)}
-		names := []string{"id", "event_type", "aggregate_type", "idempotency_key", "at"}
+		names := []string{"id", "event_type", "aggregate_type", "idempotency_key", "outbox_id", "at"}
+		headers = slices.Insert(headers, 4, headers[0]) // the key may be NULL, so the id is repeated
 		for i, h := range append(headers, fmt.Sprintf("u:%d#0", n)) {
 			header := sarama.RecordHeader{Key: []byte("outbox-relay-position")}
 			if i < len(names) {

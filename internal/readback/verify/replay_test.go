@@ -32,8 +32,8 @@ func TestReplayRepeatsDeletedRowsOfARange(t *testing.T) {
 	s.equal("records", s.contents(s.topic), "a=1 a=3 a=2 a=4 a=3 a=2")
 	records := s.records(s.topic)
 	original, again := records[1], records[4]
-	s.equal("marker", again.Headers[3].Key, republish.Header)
-	s.equal("headers", slices.Delete(again.Headers, 3, 4), original.Headers)
+	s.equal("marker", again.Headers[4].Key, republish.Header)
+	s.equal("headers", slices.Delete(again.Headers, 4, 5), original.Headers)
 	s.equal("timestamp", again.Millis, original.Millis)
 	s.equal("duplicates", s.verify(0, "4 delivered").Duplicates, 2)
 	after, _ := os.ReadFile(s.checkpointPath())

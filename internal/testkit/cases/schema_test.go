@@ -152,13 +152,14 @@ func droppedColumns(s *site) {
 	rule := router.Rule{Table: s.db + ".o", Topic: "t", Headers: []router.HeaderRule{{Name: "tenant", Value: "{tenant}"}}}
 	s.begin([]router.Rule{rule}, nil)
 	s.exec("INSERT INTO o VALUES (1, 'a', 'k', 'E', '1', 'i', 'n')", "ALTER TABLE o DROP COLUMN idempotency_key", "INSERT INTO o VALUES (2, 'a', 'l', 'E', '2', 'n')")
-	s.wantRecords("k 1 id=1 event_type=E aggregate_type=a idempotency_key=i tenant=n", "l 2 id=2 event_type=E aggregate_type=a tenant=n")
+	s.wantRecords("k 1 id=1 event_type=E aggregate_type=a idempotency_key=i outbox_id=1 tenant=n",
+		"l 2 id=2 event_type=E aggregate_type=a outbox_id=2 tenant=n")
 
 	s.exec("ALTER TABLE o DROP COLUMN tenant", "INSERT INTO o VALUES (3, 'a', 'm', 'E', '3')")
 	s.wantStop("columns", "table {db}.o has no column tenant", "tables[0].headers[0]", "its columns are id, aggregate_type, aggregate_id, event_type, payload")
 
 	s.configure([]router.Rule{{Table: "{db}.o", Topic: "t"}}, nil) // the rule is corrected
-	s.wantRecords("m 3 id=3 event_type=E aggregate_type=a")
+	s.wantRecords("m 3 id=3 event_type=E aggregate_type=a outbox_id=3")
 	s.exec("ALTER TABLE o DROP COLUMN payload", "INSERT INTO o VALUES (4, 'a', 'n', 'E')")
 	s.wantStop("columns", "table {db}.o has no column payload", "tables[0].value")
 }

@@ -28,7 +28,6 @@ func TestCheckSaysOnceWhatARunWouldMeet(t *testing.T) {
 		}
 		return more
 	}
-	headers := []string{"tables.2.headers.0.name=*", "tables.2.headers.0.value={headers}"}
 	for _, c := range []struct {
 		name  string
 		sets  []string
@@ -45,8 +44,7 @@ func TestCheckSaysOnceWhatARunWouldMeet(t *testing.T) {
 		{"port of another relay", []string{"name=other", "checkpoint.path=" + s.Dir + "/other"}, 1, "is in use", 1},
 		{"layout of Debezium", table("events"), 1, "preset: debezium", 1},
 		{"missing columns", table("events"), 1, "has no column", 1},
-		{"unpublished headers", table("traced"), 0, "which recent rows use", 1},
-		{"published headers", table("traced", headers...), 0, "headers column", 0},
+		{"a headers column", table("traced"), 0, "headers column", 0},
 		{"warning of many topics", topics(""), 0, "a disk failure", 1},
 	} {
 		t.Run(c.name, func(t *testing.T) {

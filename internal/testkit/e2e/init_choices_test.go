@@ -140,7 +140,8 @@ func TestInitPreviewsTheNewestRow(t *testing.T) {
 	_, err = operate.Propose(testContext(t), base, []binlog.TableName{{Schema: s.Database(), Name: "o"}}, &preview,
 		operate.OldSender{Progress: new(outboxread.Progress)}, false)
 	sandbox.Require(t, err)
-	want := "#   topic: t\n#   key: 7\n#   value: a\\nb" + strings.Repeat("c", 77) + "...\n#   header id: 2\n"
+	want := "#   topic: t\n#   key: 7\n#   value: a\\nb" + strings.Repeat("c", 77) + "...\n#   header id: 2\n" +
+		"#   header outbox_id: 2\n"
 	if !strings.HasSuffix(preview.String(), want) {
 		t.Errorf("got\n%swant\n%s", &preview, want)
 	}

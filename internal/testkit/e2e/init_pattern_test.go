@@ -74,7 +74,8 @@ func TestCheckNamesTheTenantThatAListOmits(t *testing.T) {
 	s.addTenant(t, "_other.outbox", "id SERIAL, letter TEXT")
 	config := s.run(t, 0, "init", s.Database()+"_t1.outbox", s.Database()+"_t2.outbox", "--mysql", s.url,
 		"--brokers", strings.Join(sandbox.SharedKafka(t).Addrs(), ","), "--set=source.start=snapshot",
-		"--set=http.address=127.0.0.1:0", "--set=checkpoint.path=list.checkpoint")
+		"--set=http.address=127.0.0.1:0", "--set=checkpoint.path=list.checkpoint",
+		"--set=kafka.create_topics.enabled=true")
 	write := func(config string) {
 		sandbox.Require(t, os.WriteFile(filepath.Join(s.Dir, "outbox-relay.yaml"), []byte(config), 0o600))
 	}

@@ -58,6 +58,7 @@ func TestInitTakesOverTheUsualWorkersTable(t *testing.T) {
 				row(3),
 				row(4)+", created_at = NOW(6) - INTERVAL 1 MINUTE")
 			sandbox.Require(t, s.ExecMany(ctx, "GRANT SELECT, UPDATE ON outbox_events TO "+s.Database()))
+			sandbox.Require(t, sandbox.SharedKafka(t).CreateTopic(ctx, "outbox.event."+s.Name, 1, 0, nil))
 
 			config := s.run(t, 0, append(command, "--brokers", brokers[0],
 				"--set=source.mode="+mode, "--set=http.address="+sandbox.ReserveAddr(t))...)

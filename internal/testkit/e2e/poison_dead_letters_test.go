@@ -470,7 +470,13 @@ func TestEveryKindOfPoisonUnderEachPolicy(t *testing.T) {
 			t.Parallel()
 			name, _, once := strings.Cut(title, " ")
 			l := newLetters(t, policy, once)
-			r := start(t, l.site, e2e.RelayOptions{})
+			var o e2e.RelayOptions
+			if name == "park" {
+				// Without a codec, the reason of a large row behind a parked key would depend on whether the relay has
+				// noticed the topic's new limit yet.
+				o.Args = []string{"--set=kafka.compression=lz4"}
+			}
+			r := start(t, l.site, o)
 			l.row(nil, 10)
 			l.row(nil, 10)
 			for i := 2; l.rows[0].where == l.rows[i-1].where && i < 20; i++ {
