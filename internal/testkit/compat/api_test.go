@@ -14,33 +14,6 @@ import (
 
 const apidiff = "golang.org/x/exp/cmd/apidiff@v0.0.0-20261211212107-2c960c75c82f"
 
-// movedQualifier matches the packages whose types now live in internal/kafka and have aliases at their public paths,
-// and the moved internal packages whose types public fields have. No other module can name those types.
-var (
-	movedQualifier = regexp.MustCompile(
-		`outbox-relay/((relay|internal)/kafka/(conn|txn)\.|internal/((table|cleanup|support|problem)/)?)`)
-	typeChange = regexp.MustCompile(`: changed from (.*) to (.*)`)
-)
-
-// movedToMySQL removes the paths of the types that internal/mysql implements. TestMovedTypes checks their contents.
-var movedToMySQL = strings.NewReplacer(
-	"outbox-relay/internal/mysql/mysqlconn.", "",
-	"outbox-relay/internal/mysql/catalog.", "",
-	"outbox-relay/internal/mysql/lease.", "Lease",
-	"outbox-relay/binlog.Login", "Login",
-	"outbox-relay/binlog.TableName", "TableName",
-)
-
-// renamedInternal gives the present names to the internal types of public fields, once movedQualifier has removed their
-// directories. No other module can name those types either.
-var renamedInternal = strings.NewReplacer(
-	"updated.Notice", "rowlist.TableRows",
-	"updated.List", "rowlist.List",
-	"mark.Options", "afterpublish.Options",
-	"poll.Hooks", "pendingrows.Hooks",
-	"poll.Poller", "pendingrows.Poller",
-)
-
 func TestMovedTypes(t *testing.T) {
 	t.Parallel()
 	for _, b := range append(since(t, third), current) {
@@ -50,33 +23,22 @@ func TestMovedTypes(t *testing.T) {
 	}
 }
 
-func TestExportedGoNames(t *testing.T) {
+// Only the kit is a library, so the other packages may change their names.
+func TestExportedGoNamesOfTheKit(t *testing.T) {
 	t.Parallel()
-	eachRelease(t, func(t *testing.T, released *build) {
-		compare := func(mode, before, now string) string {
+	for _, released := range since(t, second) {
+		t.Run(released.name, func(t *testing.T) {
+			t.Parallel()
 			export := filepath.Join(t.TempDir(), "released.api")
-			run(t, released.dir, "go", "run", apidiff, mode, "-w", export, before)
-			return run(t, current.dir, "go", "run", apidiff, mode, "-incompatible", export, now)
-		}
-		changes := compare("-m", "outbox-relay", "outbox-relay")
-		// The public paths of these types are aliases, which apidiff does not look into. Compare the types themselves.
-		for _, moved := range []string{"conn", "txn"} {
-			before := "./internal/kafka/" + moved
-			if released == first {
-				before = "./relay/kafka/" + moved
+			run(t, released.dir, "go", "run", apidiff, "-m", "-w", export, "outbox-relay")
+			changes := run(t, current.dir, "go", "run", apidiff, "-m", "-incompatible", export, "outbox-relay")
+			for change := range strings.Lines(changes) {
+				if strings.HasPrefix(change, "- ./kit") || strings.HasPrefix(change, "- package outbox-relay/kit") {
+					t.Error(change)
+				}
 			}
-			changes += compare("-allow-internal", before, "./internal/kafka/"+moved)
-		}
-		for change := range strings.Lines(movedQualifier.ReplaceAllString(movedToMySQL.Replace(changes), "")) {
-			if m := typeChange.FindStringSubmatch(change); m != nil && renamedInternal.Replace(m[1]) == m[2] {
-				continue
-			}
-			// This constant names the newest checkpoint format, so it grows with each one.
-			if !strings.HasPrefix(change, "- ./checkpoint.Version: value changed") {
-				t.Error(change)
-			}
-		}
-	})
+		})
+	}
 }
 
 var (

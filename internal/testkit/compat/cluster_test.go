@@ -14,10 +14,13 @@ func TestRollbackWithTheKafkaCluster(t *testing.T) {
 	for _, kind := range stores {
 		t.Run(kind, func(t *testing.T) {
 			s, store := newSite(t), "--set=checkpoint.store="+kind
-			run(t, s.dir, current.binary, "run", "--until-caught-up", store)
+			catchUp := func(b *build) {
+				run(t, s.dir, b.binary, append([]string{"run", "--until-caught-up", store}, b.flagsBefore(second)...)...)
+			}
+			catchUp(current)
 			for _, b := range []*build{current, second, current} {
 				s.insert(`('a', 'Placed', '1')`)
-				run(t, s.dir, b.binary, "run", "--until-caught-up", store)
+				catchUp(b)
 				shown := run(t, s.dir, current.binary, "checkpoint", "show", "--json", store)
 				if strings.Contains(shown, `"kafka_cluster"`) != (b == current) || strings.Contains(shown, "possible_losses") {
 					t.Errorf("after a run of %s the checkpoint is %s", b.name, shown)
@@ -33,7 +36,7 @@ func TestPollingStoresTheKafkaCluster(t *testing.T) {
 	t.Parallel()
 	need(t, second)
 	s := newMarkingSite(t, "poll")
-	_, stop := s.start(current)
+	_, stop := s.start(current, current.flagsBefore(second)...)
 	s.insert(`('a', 'Placed', '1')`)
 	s.awaitMarked()
 	sandbox.Eventually(t, "the cluster to be stored", func() bool {

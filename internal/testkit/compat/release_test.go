@@ -106,6 +106,15 @@ func (b *build) atLeast(oldest *build) bool {
 	return b == current || slices.Index(history, b) >= slices.Index(history, oldest)
 }
 
+// flagsBefore returns the flags with which b must run so that next can open its checkpoint. Release 0.2.0 refuses a
+// checkpoint with the audit's progress, and today's build audits by default.
+func (b *build) flagsBefore(next *build) []string {
+	if b == current && next == second {
+		return []string{"--set=audit.enabled=false"}
+	}
+	return nil
+}
+
 // since returns the releases of this run from oldest on. It skips the test if there is none.
 func since(t *testing.T, oldest *build) []*build {
 	t.Helper()

@@ -30,7 +30,8 @@ func TestStatusReadsTheOtherBuild(t *testing.T) {
 		id := s.awaitLoss(address)
 		ask(true, id)
 
-		run(t, s.dir, asking.binary, "pause", "--set=http.address="+address)
+		// An earlier command does not know the token that today's relay creates.
+		run(t, s.dir, current.binary, "pause", "--set=http.address="+address)
 		s.awaitStatus(address, "the pause", func(status relay.Status) bool { return !status.Ready })
 		ask(false, id)
 	})

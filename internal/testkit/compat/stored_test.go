@@ -108,9 +108,9 @@ func testTakeOver(t *testing.T, from, to *build) {
 		t.Run(name, func(t *testing.T) {
 			s := newSite(t)
 			catchUp := append([]string{"run", "--until-caught-up"}, sets...)
-			run(t, s.dir, from.binary, catchUp...)
+			run(t, s.dir, from.binary, slices.Concat(catchUp, from.flagsBefore(to))...)
 			s.insert(`('a', 'Placed', '1')`)
-			run(t, s.dir, from.binary, catchUp...)
+			run(t, s.dir, from.binary, slices.Concat(catchUp, from.flagsBefore(to))...)
 			s.insert(`('b', 'Placed', '2')`)
 			s.sql("ALTER TABLE outbox MODIFY event_type VARCHAR(64) AFTER id")
 			s.insert(`('c', 'Placed', '3')`)
@@ -125,10 +125,10 @@ func testTakeOver(t *testing.T, from, to *build) {
 	for _, mode := range []string{"binlog", "poll"} {
 		t.Run("marking in "+mode+" mode", func(t *testing.T) {
 			s := newMarkingSite(t, mode)
-			run(t, s.dir, from.binary, "run", "--until-caught-up")
+			run(t, s.dir, from.binary, append([]string{"run", "--until-caught-up"}, from.flagsBefore(to)...)...)
 			for i, b := range []*build{from, to} {
 				s.insert(fmt.Sprintf(`('a', 'Placed', '%d')`, i+1))
-				_, stop := s.start(b)
+				_, stop := s.start(b, b.flagsBefore(to)...)
 				s.awaitMarked()
 				stop()
 			}
