@@ -62,11 +62,12 @@ func TestCommandsAskMySQLOnlyForTheirRange(t *testing.T) {
 	s.exec("DELETE FROM orders_outbox WHERE id = 1 OR aggregate_id = '" + key + "'")
 
 	s.step("a whole comparison says how much it reads", func() {
+		logged := s.total().logged // the DELETE has made the binlog longer, which can change the rounded size
 		c, out := s.run(0, "verify")
 		if c.fetched < size.produced*9/10 || c.dumped < size.logged || c.examined < rows || c.logins == 0 {
 			s.t.Errorf("the site has counted only %+v of %+v", c, size)
 		}
-		s.expectText(out.Stderr, "whole binlog ("+quote.Bytes(size.logged)+"); --since", "searching table")
+		s.expectText(out.Stderr, "whole binlog ("+quote.Bytes(logged)+"); --since", "searching table")
 	})
 	s.step("verify of an hour", func() {
 		c, out := s.run(0, "verify", "--since", "1h")
