@@ -48,7 +48,14 @@ func testEnvelope(t *testing.T, from, to *build, store string) {
 	}
 	wantSame(t, "the updated rows", after.Updated, before.Updated)
 	wantSame(t, "the ids of the loss", after.Losses.RowsByID(), before.Losses.RowsByID())
-	wantSame(t, "the earlier rules", periods(t, after), periods(t, before))
+
+	// The presets of the two builds differ, so the second build ends the last period and opens one of its own.
+	kept := rulehistory.Decode(after.RuleHistory).Periods
+	if len(kept) != 3 {
+		t.Fatalf("the history has the periods %+v", kept)
+	}
+	kept[1].End = nil
+	wantSame(t, "the earlier rules", kept[:2], periods(t, before))
 
 	// Row 1 is in the topic of the earlier rule. Only the history says so.
 	run(t, s.dir, to.binary, "verify", "--where=id = 1", store)
