@@ -198,7 +198,7 @@ type Table struct {
 type Snapshot struct {
 	// Where is a condition in SQL that a row has to meet; empty for all.
 	Where string `json:"Where" yaml:"where"`
-	// OrderBy names the column in whose order rows are published. Its default is that of TablePolling.OrderBy.
+	// OrderBy names the column in whose order rows are published. Empty means the same order as in poll mode.
 	OrderBy string `json:"OrderBy" yaml:"order_by"`
 	// Chunk is how many rows one statement reads at most.
 	Chunk int `json:"Chunk" yaml:"chunk"`

@@ -57,7 +57,8 @@ func (t *topic) oldestFresh(now time.Time) int64 {
 	return now.UnixMilli() - int64(oldAgeRatio*float64(limit.Milliseconds()))
 }
 
-// renews reports whether a record with that timestamp gets the current time. oldestFresh is that of its topic.
+// renews reports whether a record with that timestamp gets the current time. oldestFresh is the earliest
+// timestamp that the record's topic keeps long enough.
 func (s Stamping) renews(millis, oldestFresh int64) bool {
 	return s == RenewAll || s == RenewOld && millis < oldestFresh
 }

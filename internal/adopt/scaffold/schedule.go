@@ -17,7 +17,7 @@ import (
 // and early or late if its DATETIME is read in the wrong time zone.
 
 const (
-	// delayNames are the columns that say when a row is due. The last is that of Watermill's delayed publisher.
+	// delayNames are the columns that say when a row is due. Watermill's delayed publisher uses delayed_until.
 	delayNames = "available_at scheduled_at deliver_at delayed_until"
 	// recentRow is the age up to which a row shows its time zone. It is less than the difference between any two zones.
 	recentRow = 10 * time.Minute

@@ -62,7 +62,7 @@ func (c *Column) setDisplay(size typeSize, zerofill bool) {
 	case isFloating(c.Type):
 		size.digits = 0 // FLOAT(p) counts bits
 	case c.Type == event.ColumnDecimal && size.decimals > 0:
-		size.digits++ // unlike that of FLOAT(M,D), its M does not count the point
+		size.digits++ // M counts the decimal point in FLOAT(M,D), but not in DECIMAL(M,D)
 	}
 	if zerofill {
 		c.Display.Width = cmp.Or(size.digits, defaultWidths[c.Type])
@@ -97,8 +97,8 @@ func (c *Column) display() event.Display {
 	return *c.Display
 }
 
-// FillDisplays sets the Display of the columns of a table map with names. It reports whether l has that of every
-// column which can have one. The other columns are not changed.
+// FillDisplays sets the Display of the columns of a table map with names. It reports whether l knows the Display of
+// every column whose type can be padded. The other columns are not changed.
 func (l Layout) FillDisplays(t *event.Table) (complete bool) {
 	complete = true
 	for i := range t.Columns {

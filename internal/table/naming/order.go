@@ -20,7 +20,7 @@ const (
 		"occured" //nolint:misspell // a usual spelling in column names
 	// A name that consists of timeWords, such as event_time, says no more than that it is the row's time.
 	timeWords = "time timestamp stamp date datetime ts dt at on utc gmt event eventtime message msg ms millis epoch unix"
-	// laterWords name a time that is not that of the insert.
+	// laterWords name a time other than the time of the insert.
 	laterWords = SentWords + " updated update modified last next retry expires expiry expiration " +
 		"scheduled available due locked deleted"
 )

@@ -18,7 +18,7 @@ type index struct {
 	filtered bool   // the index also has columns of the filter, so it skips ignored rows
 	// inOrder is set if the index has the order of polling. Otherwise the server sorts the pending rows for each scan.
 	inOrder bool
-	// sortedBy, if set, replaces the order of polling by that of the index. It is only for the backlog metrics.
+	// sortedBy, if set, is the index's sort column. The backlog metrics sort by it instead of the order of polling.
 	sortedBy *event.Column
 }
 
