@@ -89,6 +89,9 @@ var catalog = append([]action{
 	{name: "set-compression", weight: 1, do: setCompression},
 	{name: "set-checksum", weight: 1, do: func(r *run) { r.db.exec("SET GLOBAL binlog_checksum = NONE") }},
 	{name: "reload", weight: 3, do: func(r *run) { addTable(r, true) }},
+	{name: "add-latest", weight: 3, do: addTableLatest, only: withoutCleanup},
+	{name: "remove-drained", weight: 3, do: removeDrained, only: withoutCleanup},
+	{name: "move-rule", weight: 6, do: moveRule, only: withoutCleanup},
 
 	{name: "purge", kind: harmful, weight: 10, do: purge},
 	{name: "reset", kind: harmful, weight: 4, do: func(r *run) { reset(r) }},
@@ -105,6 +108,9 @@ var catalog = append([]action{
 		return p.is("audit", "on") && !p.is("shape", "transient")
 	}},
 	{name: "reload-one", kind: harmful, weight: 8, do: reloadOne, only: withStandby},
+	{name: "add-late", kind: harmful, weight: 10, do: addTableLate, only: withoutCleanup},
+	{name: "remove-rule", kind: harmful, weight: 6, do: removeRule, only: withoutCleanup},
+	{name: "narrow-rule", kind: harmful, weight: 8, do: narrowRule, only: withStalls},
 	{name: "lose-checkpoint", kind: harmful, weight: 5, do: loseCheckpoint},
 	{name: "recreate-topic", kind: harmful, weight: 5, do: recreateTopic},
 	{name: "replace-cluster", kind: harmful, weight: 3, do: replaceCluster},
@@ -362,6 +368,10 @@ func writeUnlogged(r *run) {
 // addTable adds the second table to the configuration, and has the active instance or all of them reload it.
 func addTable(r *run, all bool) {
 	r.settle()
+	watchSecondTable(r, all)
+}
+
+func watchSecondTable(r *run, all bool) {
 	r.watched = tables
 	r.writeConfig()
 	active := r.active()
@@ -373,7 +383,7 @@ func addTable(r *run, all bool) {
 	if active != nil {
 		reload(r, active)
 	}
-	r.settle()     // the snapshot of the empty table
+	r.settle()     // the snapshot
 	r.awaitAudit() // it covers a new table in full only from its second pass
 	r.load.tables, r.interrupted = tables, true
 }

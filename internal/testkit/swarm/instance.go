@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -43,6 +44,7 @@ type status struct {
 		Through time.Time `json:"through"`
 		Unknown int       `json:"unknown"`
 	} `json:"audit"`
+	Sources []status `json:"sources"` // instead of the other fields, if there are several
 }
 
 type listedProblem struct {
@@ -215,10 +217,18 @@ func (r *run) writeConfig() {
 		if r.plan.hasBadRows() {
 			r.exposeToBadRows(rule)
 		}
+		if i > 0 {
+			maps.Copy(rule, r.edit)
+		}
 		rules = append(rules, rule)
 	}
 	r.config["tables"] = rules
+	config := r.config
+	if r.secondSource != "" {
+		config = r.splitSources(rules)
+	}
+
 	path := filepath.Join(r.dir, "outbox-relay.yaml")
-	must(os.WriteFile(path+".new", get(json.MarshalIndent(r.config, "", "  ")), 0o600))
+	must(os.WriteFile(path+".new", get(json.MarshalIndent(config, "", "  ")), 0o600))
 	must(os.Rename(path+".new", path))
 }

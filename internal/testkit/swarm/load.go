@@ -68,7 +68,7 @@ func (l *load) run(ctx context.Context) {
 		time.Sleep(loadPause)
 		l.Lock()
 		if l.err == nil && ctx.Err() == nil {
-			l.err = l.transact(l.db, l.writes%10 == 9)
+			l.err = l.transact(l.db, usualEvent, l.writes%10 == 9)
 		}
 		l.Unlock()
 	}
@@ -77,18 +77,27 @@ func (l *load) run(ctx context.Context) {
 // write commits one transaction. Settings such as "sql_log_bin = 0" apply to it alone.
 func (l *load) write(m *sandbox.MySQL, settings ...string) {
 	if len(settings) == 0 {
-		must(l.transact(l.db, false))
+		must(l.transact(l.db, usualEvent, false))
 		return
 	}
 	db := get(m.Open("app"))
 	defer db.Close()
 	db.SetMaxOpenConns(1)
 	get(db.ExecContext(l.ctx, "SET "+strings.Join(settings, ", ")))
-	must(l.transact(db, false))
+	must(l.transact(db, usualEvent, false))
+}
+
+// writeEvent commits one transaction with that type of event. The rules leave out its rows in the tables leftOut.
+func (l *load) writeEvent(event string, leftOut ...string) {
+	first := len(l.rows)
+	must(l.transact(l.db, event, false))
+	for i := first; i < len(l.rows); i++ {
+		l.rows[i].leftOut = slices.Contains(leftOut, l.rows[i].table)
+	}
 }
 
 // transact writes half of the keys to each table.
-func (l *load) transact(db *sql.DB, rollBack bool) error {
+func (l *load) transact(db *sql.DB, event string, rollBack bool) error {
 	tx, err := db.BeginTx(l.ctx, nil)
 	if err != nil {
 		return err
@@ -101,7 +110,8 @@ func (l *load) transact(db *sql.DB, rollBack bool) error {
 		for k := l.writes % 2; k < keys; k += 2 {
 			r := l.newRow(lane{table, fmt.Sprint("k", k)}, len(rows))
 			rows = append(rows, r)
-			tuples = append(tuples, fmt.Sprintf(`(%s, '%s', '%s', 'Placed', '{"n": %d}')`, r.idValue(), table, r.key, r.number))
+			tuples = append(tuples, fmt.Sprintf(`(%s, '%s', '%s', '%s', '{"n": %d}')`,
+				r.idValue(), table, r.key, event, r.number))
 		}
 
 		inserted, err := tx.ExecContext(l.ctx, "INSERT INTO "+table+

@@ -18,6 +18,8 @@ const (
 	// explains it.
 	haltPolls     = 5
 	needlessPolls = 150
+	// searchPolls is how long the relay may take to report deleted rows that it has to find in the binlog.
+	searchPolls = 150
 	// maxTries bounds the halts that are followed, and the exits, within one wait.
 	maxTries = 8
 )
@@ -166,6 +168,17 @@ func (r *run) await(what string, done func(*instance, status) (ok bool, progress
 		}
 		if idle > patience {
 			r.giveUp(what, worst)
+		}
+		r.sleep(pollPause)
+	}
+}
+
+// poll waits under load until done holds. Unlike await, it needs no ready instance and follows no halt.
+func (r *run) poll(what string, done func() bool) {
+	for polls := 0; !done(); polls++ {
+		must(r.ctx.Err())
+		if polls > patience {
+			r.giveUp(what, status{})
 		}
 		r.sleep(pollPause)
 	}

@@ -34,6 +34,7 @@ type row struct {
 	began, ended time.Time
 	rolledBack   bool
 	undone       bool // committed, and then lost by the database
+	leftOut      bool // by from: latest, or by a condition of its rule; a later snapshot may still publish it
 	ending       ending
 	overtaken    bool // its dead letter parks no key, so it may come after later rows
 	misspelled   bool // it waited for another topic than its key's other rows, so it has no place in their order
@@ -42,6 +43,9 @@ type row struct {
 func (r row) isPoison() bool { return r.ending != sound && !r.misspelled }
 
 func (r row) exists() bool { return !r.rolledBack && !r.undone }
+
+// owed reports whether the row belongs in Kafka.
+func (r row) owed() bool { return r.exists() && !r.leftOut }
 
 func (r row) within(since, until time.Time) bool {
 	return !r.ended.Before(since) && !r.began.After(until)
@@ -66,6 +70,7 @@ type harm struct {
 	lasting      bool      // rows are at stake until then
 	open         bool      // rows are at stake until the end of the run
 	excused      bool      // the relay cannot know of it at all
+	searched     bool      // only a search of the binlog shows its rows, and that may end after the recovery
 	topicsOf     []string  // the tables whose topics lost records, if Kafka is to blame
 	newTopics    bool      // those topics were replaced, which their ids show
 	unaudited    time.Time // the audit cannot have read back the rows that were committed later
@@ -206,7 +211,7 @@ func (e *evidence) lostRows() (faults []fault) {
 	present, lost := e.present(), map[string][]row{}
 	for _, r := range e.rows {
 		covered := slices.ContainsFunc(e.losses, func(l possibleLoss) bool { return l.covers(r) })
-		if !r.exists() || r.ending == givenUp || !r.ended.Before(e.end) || present[r.number] {
+		if !r.owed() || r.ending == givenUp || !r.ended.Before(e.end) || present[r.number] {
 			continue
 		}
 		kind := e.explain(r)
@@ -247,7 +252,7 @@ func (e *evidence) explain(r row) string {
 	var cause, before *harm
 	for _, h := range e.harms {
 		switch {
-		case h.reaches(r) && h.excused:
+		case h.reaches(r) && (h.excused || h.searched && e.erasedFromBinlog(r)):
 			return ""
 		case h.reaches(r) && cause == nil:
 			cause = h
@@ -262,6 +267,19 @@ func (e *evidence) explain(r row) string {
 		return "later rows, which were never at stake, are lost" + afterAction + before.action
 	}
 	return kind
+}
+
+// erasesBinlog are the harmful actions after which the binlog may not have the rows that were at stake.
+var erasesBinlog = []string{
+	"purge", "reset", "reset-overtake", "reset-purge", "reset-keep-gtids", "restore", "restore-overtake", "fail-over",
+	"fail-back", "move", "set-statement",
+}
+
+// erasedFromBinlog reports whether a search of the binlog may be unable to find the row.
+func (e *evidence) erasedFromBinlog(r row) bool {
+	return slices.ContainsFunc(e.harms, func(h *harm) bool {
+		return slices.Contains(erasesBinlog, h.action) && r.within(h.since, h.until)
+	})
 }
 
 // wrongRecords checks that each record is a committed row, and the order of each key. A key may step back, to
@@ -288,7 +306,7 @@ func (e *evidence) wrongRecords() (faults []fault) {
 			add("a key is in two partitions")
 		case had[c.number] && !mayRepeat:
 			add("a row is repeated without a cause")
-		case had[c.number], c.number > newest[c.lane], r.overtaken, r.misspelled:
+		case had[c.number], c.number > newest[c.lane], r.overtaken, r.misspelled, r.leftOut:
 		case !slices.ContainsFunc(e.harms, func(h *harm) bool { return h.reaches(r) }) &&
 			!slices.ContainsFunc(e.halts, func(h halt) bool { return r.within(h.since, h.until) }):
 			add("a key is out of order")
@@ -341,12 +359,13 @@ func (e *evidence) widest(l possibleLoss, earlier []possibleLoss) (bounds possib
 		bounds.Open = bounds.Open || open
 	}
 	for i, h := range e.harms {
-		if !h.explains(l.seen) && (!l.mayComeLate() || l.seen.Before(h.began)) {
+		late := l.mayComeLate() || h.searched
+		if !h.explains(l.seen) && (!late || l.seen.Before(h.began)) {
 			continue
 		}
 		caused = true
 		add(h.earliest, h.recovered, h.open)
-		if l.mayComeLate() {
+		if late {
 			add(h.earliest, l.seen, false)
 		}
 		// The recovery from one action can drop the time of the position before the relay learns of the next.
@@ -378,7 +397,7 @@ func (e *evidence) unrepaired(l possibleLoss) []fault {
 		if e.lostAfterDeleting(r) && !l.ofKafka() && !l.ofAudit() {
 			continue // that is another loss
 		}
-		if r.exists() && r.ended.Before(e.end) && l.covers(r) && !present[r.number] {
+		if r.owed() && r.ended.Before(e.end) && l.covers(r) && !present[r.number] {
 			return []fault{{"the repair of the possible loss " + l.Reason + " leaves a row missing",
 				fmt.Sprintf("row %d of %s (%s); %s", r.number, r.table, clock(r.ended), l.Message)}}
 		}

@@ -43,6 +43,18 @@ func TestOracle(t *testing.T) {
 			}
 		}
 	}
+	// The checkpoint is lost, and only a search of the binlog can find row 3.
+	forgotten := func(e *evidence) {
+		at := minute(3)
+		h := &harm{action: "lose-checkpoint", began: at, since: at, until: at, recovered: minute(4), searched: true}
+		e.harms = append(e.harms, h)
+	}
+	foundLate := func(e *evidence) {
+		forgotten(e)
+		e.losses = []possibleLoss{{To: minute(3), seen: minute(6)}}
+		e.remaining = e.losses
+	}
+	leftOut := func(e *evidence) { e.rows[2].leftOut = true }
 	const silent, unnoticed = "rows are lost silently, after purge", "Kafka's loss goes unnoticed, after purge"
 	for name, c := range map[string]struct {
 		kafka []int
@@ -84,6 +96,19 @@ func TestOracle(t *testing.T) {
 		"needless halt": {
 			all, func(e *evidence) { e.halts = []halt{{reason: "purged", needless: true}} },
 			"harmless actions lead to the halt purged",
+		},
+		"left out by a rule":            {without3, leftOut, ""},
+		"left out, and published later": {[]int{1, 2, 4, 5, 3}, leftOut, ""},
+		"left out, and another missing": {[]int{1, 4, 5}, leftOut, "rows are lost silently"},
+		"deleted, and not found":        {without3, forgotten, "rows are lost silently, after lose-checkpoint"},
+		"deleted, and found late":       {without3, foundLate, ""},
+		"deleted, and purged":           {without3, func(e *evidence) { purged(e); forgotten(e) }, ""},
+		"deleted, with start: latest":   {without3, func(e *evidence) { forgotten(e); e.harms[0].excused = true }, ""},
+		"deleted after a purge": {
+			without3, func(e *evidence) {
+				e.harms = []*harm{{action: "purge", since: minute(1), until: minute(2), recovered: minute(4)}}
+				forgotten(e)
+			}, "rows are lost silently, after lose-checkpoint",
 		},
 		"halt warns": {without3, halted(true), ""},
 		"halt is silent": {

@@ -91,15 +91,22 @@ func (e *episode) addHeader() {
 	e.changeRule("headers", append(headers, section{"name": column, "value": "{" + column + "}"}))
 }
 
-// addTable gives a rule to a table that the application has begun to write.
+// addTable gives a rule to a table that the application has begun to write. If the table keeps no rows, the rule comes
+// first, because the snapshot would rightly report the earlier rows as missing.
 func (e *episode) addTable() {
 	table := e.newName("outbox")
-	rule := e.productionRule(e.createOutbox(table))
-	if e.plan.is("mode", "binlog") {
-		rule["from"] = "snapshot"
+	e.rules = append(e.rules, e.otherRule(table))
+	beginWriting := func() {
+		e.application.hold(func() { e.application.tables = append(e.application.tables, table) })
 	}
-	e.application.hold(func() { e.application.tables = append(e.application.tables, table) })
-	e.rules = append(e.rules, rule)
+
+	if e.plan.hasTransientTables() {
+		e.deployRules()
+		e.awaitQuiet()
+		beginWriting()
+		return
+	}
+	beginWriting()
 	e.deployRules()
 }
 

@@ -23,6 +23,8 @@ const (
 type application struct {
 	ctx   context.Context
 	uuids bool
+	// transient makes each transaction delete its own rows, except in mainTable.
+	transient bool
 
 	turn       sync.Mutex // held for a transaction, and by hold
 	db         *sql.DB
@@ -114,6 +116,9 @@ func (a *application) attempt(t transaction) error {
 			}
 		}
 		statements = append(statements, insertInto(table, tuples...))
+		if a.transient && table != mainTable {
+			statements = append(statements, "DELETE FROM "+table)
+		}
 	}
 
 	tx, err := a.db.BeginTx(a.ctx, nil)

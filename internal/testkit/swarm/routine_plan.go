@@ -20,10 +20,15 @@ var combinedOptions = []option{
 }
 
 var routineOptions = append(slices.Clone(combinedOptions),
-	option{"deploy", []string{"reload", "rollout"}},         // how changed rules reach the pair
-	option{"install", []string{"current", "release"}},       // the binary that is set up first
-	option{"after", []string{"delayed", "delayed", "mark"}}, // polling always marks
+	option{"deploy", []string{"reload", "rollout"}},              // how changed rules reach the pair
+	option{"install", []string{"current", "release"}},            // the binary that is set up first
+	option{"after", []string{"delayed", "delayed", "mark"}},      // polling always marks
+	option{"others", []string{"kept", "transient", "transient"}}, // the rows of all tables but mainTable
 )
+
+// hasTransientTables reports whether the application deletes the rows of all tables but mainTable in the transaction
+// that inserts them. Polling cannot publish such rows.
+func (p plan) hasTransientTables() bool { return p.is("others", "transient") && p.is("mode", "binlog") }
 
 // drawRoutine returns the routine plan of a seed: every action, in a random order. delayed forces the delayed delete.
 func drawRoutine(seed uint64, delayed bool) plan {

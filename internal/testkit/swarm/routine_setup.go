@@ -55,6 +55,7 @@ func (e *episode) startServers() {
 	}
 	e.exec("CREATE DATABASE app", "CREATE TABLE app.orders (id INT PRIMARY KEY, version INT NOT NULL)")
 	e.application = &application{ctx: e.ctx, uuids: e.plan.is("shape", "uuid"), aggregates: []string{"order"}}
+	e.application.transient = e.plan.hasTransientTables()
 	e.application.db = e.primary.DB(e, "app")
 }
 
@@ -105,6 +106,9 @@ func (e *episode) configure() {
 	}
 	e.config = e.createOutbox(mainTable)
 	e.rules = []section{e.productionRule(e.config)}
+	if e.plan.hasTransientTables() { // so that every action meets such a table
+		e.rules = append(e.rules, e.otherRule(e.newName("outbox")))
+	}
 	tls := section{"mode": "verify-identity", "ca": e.path(caFile)}
 
 	source := e.config["source"].(section)
@@ -167,6 +171,18 @@ func (e *episode) productionRule(printed section) section {
 	after["action"] = "mark"
 	after["retention"] = rowRetention.String()
 	rule["after_publish"] = after
+	return rule
+}
+
+// otherRule creates a table beside mainTable, and returns its rule.
+func (e *episode) otherRule(table string) section {
+	rule := e.productionRule(e.createOutbox(table))
+	if e.plan.hasTransientTables() {
+		delete(rule, "after_publish")
+	}
+	if e.plan.is("mode", "binlog") {
+		rule["from"] = "snapshot"
+	}
 	return rule
 }
 
@@ -250,7 +266,9 @@ func (e *episode) goLive(instances int) {
 	for range instances {
 		e.startInstance()
 	}
-	e.application.tables = []string{mainTable}
+	for _, rule := range e.rules {
+		e.application.tables = append(e.application.tables, strings.TrimPrefix(rule["table"].(string), "app."))
+	}
 	e.Cleanup(repeat(writePause, e.application.tick))
 	e.await("the first scrape", func() string {
 		return unless(len(e.prometheus.query("outbox_relay_ready")) == instances, "an instance is not scraped")

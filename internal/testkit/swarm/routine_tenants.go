@@ -17,6 +17,9 @@ func (e *episode) runTenants() {
 	if e.plan.is("mode", "binlog") {
 		rule["from"] = "latest"
 	}
+	if e.plan.hasTransientTables() {
+		delete(rule, "after_publish")
+	}
 	e.rules = append(e.rules, rule)
 	e.deployRules()
 	writeTo := func(tenants []string) {

@@ -48,6 +48,9 @@ type run struct {
 	config    section
 	watched   []string // the tables that the configuration file has rules for
 
+	edit         section // further keys of the second table's rule
+	secondSource string  // the entry of sources that has the second table's rule, if there are two
+
 	action   string
 	began    time.Time // when the action did
 	faults   []fault
@@ -238,9 +241,13 @@ func (r *run) finish() {
 	r.checkMarks()
 	r.readRecords()
 	r.end = r.settled
+
+	searched := slices.ContainsFunc(r.harms, func(h *harm) bool { return h.searched })
+	polls := 0
 	r.await("the last status", func(_ *instance, st status) (bool, string) {
 		r.remaining = st.Losses
-		return true, ""
+		polls++
+		return !searched || polls > searchPolls || len(r.lostRows()) == 0, ""
 	})
 }
 
@@ -404,11 +411,14 @@ func (r *run) harmKafka(since time.Time, tables ...string) *harm {
 	return h
 }
 
-// harmCheckpoint notes that the checkpoint is gone or has gone back. A relay that takes that for a first start cannot
-// know of rows that are in no table.
+// harmCheckpoint notes that the checkpoint is gone or has gone back. If the relay takes that for a first start, then
+// start: latest leaves out the rows that are in no table, and start: snapshot must find them in the binlog.
 func (r *run) harmCheckpoint() {
 	h := r.harmBinlog()
-	h.earliest, h.lasting, h.excused, r.forgetful = time.Time{}, true, r.plan.is("shape", "transient"), true
+	h.earliest, h.lasting, r.forgetful = time.Time{}, true, true
+	if r.plan.is("shape", "transient") {
+		h.excused, h.searched = r.plan.is("start", "latest"), true
+	}
 }
 
 // checkMarks looks for rows that are marked or deleted although Kafka has never had them, or are deleted too soon.

@@ -1,14 +1,11 @@
 package main
 
-import (
-	"slices"
-	"time"
-)
+import "time"
 
 // stallTopic lets the second table's topic be missing until the next settle. It deletes the topic before the first
 // row, so Kafka loses nothing. Once the table is in use, it does nothing.
 func stallTopic(r *run) {
-	if slices.Equal(r.watched, tables) {
+	if r.watchesBothTables() {
 		return
 	}
 	addTable(r, true)
