@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"outbox-relay/config"
+	"outbox-relay/internal/problem/checks"
 	"outbox-relay/relay/preflight"
 )
 
@@ -15,6 +16,7 @@ func checkHTTP(cfg *config.Config) (items []preflight.Item) {
 	for _, f := range cfg.FileFaults(false) { // the files of other sections fail their connections
 		if strings.HasPrefix(f.Path, "http.") {
 			items = append(items, preflight.Item{
+				ID:   checks.ID{Name: "file"},
 				Area: "http", Name: f.Path, State: preflight.Failed, Detail: f.Message, Remedy: f.Hint,
 			})
 		}
@@ -23,7 +25,9 @@ func checkHTTP(cfg *config.Config) (items []preflight.Item) {
 		return items
 	}
 	state, detail := checkHTTPAddress(cfg)
-	return []preflight.Item{{Area: "http", Name: "http.address", State: state, Detail: detail}}
+	return []preflight.Item{{
+		ID: checks.ID{Name: "address"}, Area: "http", Name: "http.address", State: state, Detail: detail,
+	}}
 }
 
 // checkHTTPAddress does not take the port, because a relay may be starting.

@@ -6,6 +6,7 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/problem/checks"
 	"outbox-relay/relay"
 	"outbox-relay/relay/preflight"
 )
@@ -25,7 +26,7 @@ func checkRunning(cfg *config.Config, name string, f setup.RunOptions) []preflig
 // configuration may mend it.
 func stopItems(s *relay.Status) []preflight.Item {
 	item := preflight.Item{
-		Area: "running relay", State: preflight.Warning,
+		ID: checks.ID{Name: "publishing"}, Area: "running relay", State: preflight.Warning,
 		Steps: problem.Steps{problem.Run(problem.Fix, "to see how to resolve this, run", "outbox-relay status")},
 	}
 	blocking := slices.IndexFunc(s.Problems, func(p problem.Problem) bool { return p.Blocks })

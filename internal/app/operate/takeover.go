@@ -20,6 +20,7 @@ import (
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/kafka/admin"
 	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/problem/checks"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/table/outbox"
@@ -181,7 +182,7 @@ func (s OldSender) items(
 ) (items []preflight.Item) {
 	add := func(state preflight.State, name, detail, remedy string) {
 		items = append(items, preflight.Item{
-			Area: "existing publisher", Name: name, State: state, Detail: detail, Remedy: remedy,
+			ID: checks.ID{Name: name}, Area: "existing publisher", Name: name, State: state, Detail: detail, Remedy: remedy,
 		})
 	}
 	if err != nil {
@@ -224,7 +225,8 @@ func (s OldSender) items(
 			if s.Payloads && d.Values != "" {
 				d.What += "; " + d.Values
 			}
-			add(preflight.Failed, d.Part, d.What, d.Fix)
+			add(preflight.Failed, "difference", d.What, d.Fix)
+			items[len(items)-1].Name = d.Part
 		}
 		for _, gap := range r.Gaps {
 			add(preflight.Warning, "not proved", gap, "")
