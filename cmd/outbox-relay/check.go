@@ -36,7 +36,8 @@ missing from your file. These recommendations do not count as warnings.
 
 It only reads, so it is safe to use while the relay is running.
 
-Exit codes: 0 nothing failed, 1 something failed, 64 usage error, 78 configuration error.`,
+Exit codes: 0 nothing failed, 1 something failed, which includes an unreachable server, 6 check was interrupted or could
+not run, 64 usage error, 78 configuration error.`,
 		Example: `  outbox-relay check
   outbox-relay check shop.outbox_events --mysql mysql://relay@db1 --brokers k1:9092 --set source.start=snapshot
   outbox-relay check --topics 'orders.*'
@@ -66,7 +67,7 @@ Describe and Read on those topics`)
 	c.Flags().BoolVar(&acls, "acls", false,
 		`print only the commands that add the missing Kafka ACLs. They take no access away from other
 users. To include topics that have no rows yet, pass their full names with --topics.
-Exits with 1 if it cannot ask Kafka, or cannot read the rows that determine the topics`)
+Exits with 6 if it cannot ask Kafka, or cannot read the rows that determine the topics`)
 	sourceFlag(c, &source, "all if not given")
 	return c
 }
@@ -108,6 +109,9 @@ func (a *cli) check(source string, topics []string, asJSON, all bool) error {
 		}
 		if len(topics) > 0 {
 			report.Items = append(report.Items, a.checkOldSender(ctx, one, topics, !asJSON && isTerminal(a.out))...)
+		}
+		if ctx.Err() != nil { // the checks that were cut short have failed, which says nothing about the servers
+			return context.Cause(ctx)
 		}
 		r := checkReport{Name: one.Name, OK: report.Count(preflight.Failed) == 0, Report: report}
 		failed = failed || !r.OK

@@ -134,14 +134,19 @@ func (a *cli) showCheckpoints(source string, sink sinkChoice, asJSON bool) error
 	ctx, stop := interruptible()
 	defer stop()
 	var all []shownCheckpoint
+	var listed []any // all, with a shownFailure in the place of each source that has failed
 	var errs []error
 	for _, one := range asked {
 		c, location, err := sink.read(ctx, one)
+		answered := isStored(err) || errors.Is(err, checkpoint.ErrNotFound)
 		if err != nil && len(asked) > 1 {
 			err = fmt.Errorf("%s: %s", one.Name, relay.Sentence(err))
 		}
 		if err != nil {
-			errs = append(errs, err)
+			if answered {
+				err = badNews{err}
+			}
+			errs, listed = append(errs, err), append(listed, failureOf(a.command, one.Name, err))
 			continue
 		}
 		shown := shownCheckpoint{
@@ -156,11 +161,11 @@ func (a *cli) showCheckpoints(source string, sink sinkChoice, asJSON bool) error
 			shown.Kind, shown.Transactions = kind, 0
 		}
 		shown.addProblems(c, a.adviceFor(cfg, one).CompleteAdvice)
-		all = append(all, shown)
+		all, listed = append(all, shown), append(listed, shown)
 	}
 	switch {
 	case asJSON && len(asked) > 1:
-		errs = append(errs, writeJSON(a.out, all))
+		errs = append(errs, writeJSON(a.out, listed))
 	case asJSON && len(all) == 1:
 		errs = append(errs, writeJSON(a.out, all[0]))
 	case asJSON:

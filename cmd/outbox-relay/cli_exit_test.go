@@ -2,6 +2,8 @@ package main
 
 import (
 	"errors"
+	"io"
+	"strings"
 	"testing"
 
 	"github.com/IBM/sarama"
@@ -38,6 +40,33 @@ func TestTheCommandsThatGrantACLsCanBeCopied(t *testing.T) {
 	} {
 		if got := message(problem.Wrap(c.cause, c.steps...)); got != c.cause.Error()+c.want {
 			t.Errorf("%s: got %q", name, got)
+		}
+	}
+}
+
+func TestOnlyBadNewsEndsAQuestionWithCode1(t *testing.T) {
+	t.Parallel()
+	root := (&cli{out: io.Discard, err: io.Discard}).rootCommand()
+	down := errors.New("connection refused")
+
+	for _, name := range questions {
+		question, _, err := root.Find(strings.Fields(name))
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, c := range []struct {
+			err  error
+			want int
+		}{
+			{nil, exitOK},
+			{down, exitUnproved},
+			{errReported, exitFailure},
+			{errors.Join(down, badNews{errors.New("no checkpoint")}), exitFailure},
+			{badNews{usageError{errors.New("add --yes")}}, exitUsage},
+		} {
+			if got := exitCodeOf(question, c.err); got != c.want {
+				t.Errorf("%s exits with %d after %v, want %d", name, got, c.err, c.want)
+			}
 		}
 	}
 }

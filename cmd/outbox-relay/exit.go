@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/spf13/cobra"
+
 	"outbox-relay/config"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/problem"
@@ -33,6 +35,27 @@ func (e usageError) Error() string { return e.err.Error() }
 
 // errReported ends a command with exit 1 that has said already what is wrong.
 var errReported = errors.New("reported")
+
+// badNews is the negative answer of one of the questions, with a message. It may wrap the failure of another part of
+// the command, because a row that is known to be missing matters more than a source that could not be checked.
+type badNews struct{ error }
+
+func (e badNews) Unwrap() error { return e.error }
+
+// questions are the commands that find something out. They exit with 1 only for errReported and badNews. Any other
+// failure means that they have no answer, and a script must not mistake that for a lost row.
+var questions = []string{"status", "check", "verify", "trace", "watch", "checkpoint show", "dead-letter list"}
+
+// exitCodeOf returns the code with which err ends the command c, which may be nil.
+func exitCodeOf(c *cobra.Command, err error) int {
+	code := exitCode(err)
+	isQuestion := c != nil && slices.Contains(questions, strings.TrimPrefix(c.CommandPath(), "outbox-relay "))
+	isAnswer := errors.Is(err, errReported) || errors.As(err, new(badNews))
+	if code == exitFailure && isQuestion && !isAnswer {
+		return exitUnproved
+	}
+	return code
+}
 
 // message returns what the user reads when a command fails. Only configuration errors and the commands that grant
 // ACLs take several lines, so that each command can be copied.

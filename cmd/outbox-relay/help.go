@@ -34,8 +34,9 @@ var guides = map[string]guide{
 	},
 	"checkpoint show": {
 		`  outbox-relay checkpoint show
-  outbox-relay checkpoint show --sink kafka --json | jq -r .gtid_set`,
-		"reads the checkpoint. Safe while a relay runs.\n\nExit codes: 0 shown, 1 there is none or it cannot be read, 64 usage, 78 configuration.",
+  outbox-relay checkpoint show --sink kafka --json | jq -er .gtid_set`,
+		"reads the checkpoint. Safe while a relay runs.\n\n" +
+			"Exit codes: 0 shown, 1 there is none or it is unusable, 6 its store cannot be read, 64 usage, 78 configuration.",
 	},
 	"checkpoint set": {
 		`  outbox-relay checkpoint set '3e11fa47-71ca-11e1-9e33-c80aa9429562:1-5' --dry-run
@@ -52,7 +53,8 @@ var guides = map[string]guide{
 	"dead-letter list": {
 		`  outbox-relay dead-letter list
   outbox-relay dead-letter list --all --json | jq -r .reason | sort | uniq -c`,
-		"reads the dead-letter topic. Safe while a relay runs.\n\nExit codes: 0 listed, 1 failed, 64 usage, 78 configuration.",
+		"reads the dead-letter topic. Safe while a relay runs.\n\n" +
+			"Exit codes: 0 listed, 6 the dead letters cannot be read, 64 usage, 78 configuration.",
 	},
 	"dead-letter redrive": {
 		`  outbox-relay dead-letter redrive --dry-run

@@ -122,7 +122,8 @@ func (h *historyCommand) parseIDs() (*outboxread.IDSelection, error) {
 	return outboxread.NewIDSelection(rows), nil
 }
 
-// each calls do for every selected source, also after one has failed.
+// each calls do for every selected source, also after one has failed. With --json, a source that fails before it has
+// printed its result gets a shownFailure instead.
 func (h *historyCommand) each(c *cobra.Command, do func(context.Context, *inspect.Inspector) error) error {
 	if err := h.parseSelection(c); err != nil {
 		return usageError{err}
@@ -148,6 +149,7 @@ func (h *historyCommand) each(c *cobra.Command, do func(context.Context, *inspec
 		} else if h.removedTables {
 			one = inspect.WithRemovedTables(ctx, one)
 		}
+		written := h.jsonWrites()
 		source, err := inspect.Open(ctx, one, &h.progress)
 		if err == nil {
 			// The tables of a source may all be dropped, or hidden from the account, while its binlog has their rows.
@@ -158,8 +160,13 @@ func (h *historyCommand) each(c *cobra.Command, do func(context.Context, *inspec
 			}
 			source.Close()
 		}
-		if ctx.Err() != nil {
-			return errors.Join(context.Cause(ctx), err)
+		interruption := context.Cause(ctx)
+		if interruption != nil {
+			err = errors.Join(interruption, err)
+		}
+		h.printFailure(written, one.Name, err)
+		if interruption != nil {
+			return err
 		}
 		if err != nil && len(h.sources) > 1 {
 			err = fmt.Errorf("source %s: %w", one.Name, err)

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -17,6 +18,7 @@ import (
 // cli holds what all subcommands share.
 type cli struct {
 	out, err io.Writer
+	json     *jsonOutput // the same as out, or nil without --json
 	file     string
 	sets     []string // the values of --set, after those that the shorthands stand for
 	mysql    string
@@ -33,10 +35,17 @@ type cli struct {
 // execute runs the command line and returns the exit code and the error that is still to be printed.
 func execute(args []string, out, errOut io.Writer) (int, error) {
 	a := &cli{out: out, err: errOut, jsonLog: jsonLogOverride(args)}
+	if asksForJSON(args) {
+		a.json = &jsonOutput{to: out}
+		a.out = a.json
+	}
 	root := a.rootCommand()
 	useOverview(root)
 	root.SetArgs(args)
-	command, err := root.ExecuteC()
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+
+	command, err := root.ExecuteContextC(ctx)
 	err = a.referToFlags(err)
 	if errors.As(err, new(usageError)) {
 		err = fmt.Errorf("%w; see %s --help", err, command.CommandPath())
@@ -44,14 +53,17 @@ func execute(args []string, out, errOut io.Writer) (int, error) {
 	if failed := a.returnFiles(); err == nil {
 		err = failed
 	}
+
+	a.printFailure(0, "", err)
+	code := exitCodeOf(command, err)
 	if errors.Is(err, errReported) {
 		return exitFailure, nil
 	}
 	if err != nil && a.jsonLog {
-		slog.New(slog.NewJSONHandler(errOut, nil)).Error("command failed", "err", message(err), "exit_code", exitCode(err))
-		return exitCode(err), nil
+		slog.New(slog.NewJSONHandler(errOut, nil)).Error("command failed", "err", message(err), "exit_code", code)
+		return code, nil
 	}
-	return exitCode(err), err
+	return code, err
 }
 
 // rootCommand is the command with all subcommands.
@@ -67,6 +79,9 @@ the binlog, or it polls the tables. After a crash it resumes from its last check
 		PersistentPreRun: func(c *cobra.Command, _ []string) {
 			a.command = c
 			a.expandServerFlags()
+			if a.json != nil {
+				a.json.reportSignals(c)
+			}
 		},
 		Args: noArgs,
 		RunE: func(c *cobra.Command, _ []string) error {

@@ -2,13 +2,17 @@ package main
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"os"
 	"os/signal"
 	"runtime/pprof"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"time"
+
+	"github.com/spf13/cobra"
 
 	"outbox-relay/internal/support/async"
 )
@@ -16,9 +20,36 @@ import (
 // stopDeadline bounds a stop. Each of its steps has a shorter timeout, so only a frozen process reaches it.
 const stopDeadline = 20 * time.Second
 
+// stopsAtSignal is set once the command ends by itself at the first SIGINT or SIGTERM.
+var stopsAtSignal atomic.Bool
+
 // interruptible returns the context of a short command, which ends at SIGINT or SIGTERM.
 func interruptible() (context.Context, context.CancelFunc) {
+	defer stopsAtSignal.Store(true)
 	return signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
+}
+
+// reportSignals handles the signals that would otherwise kill the command c before it has printed any JSON: a first one
+// while c is not interruptible, or a second one. It prints a shownFailure, and exits.
+func (o *jsonOutput) reportSignals(c *cobra.Command) {
+	signals := make(chan os.Signal, 2)
+	signal.Notify(signals, syscall.SIGINT, syscall.SIGTERM)
+	context.AfterFunc(c.Context(), func() { signal.Stop(signals); close(signals) })
+	go func() {
+		s, received := <-signals
+		if stopsAtSignal.Load() {
+			s, received = <-signals
+		}
+		if !received {
+			return
+		}
+
+		failure := failureOf(c, "", fmt.Errorf("%s signal received", s))
+		if o.mu.TryLock() && o.writes == 0 { // the lock is kept, so that no result can follow
+			_ = writeLine(o.to, failure)
+		}
+		os.Exit(failure.ExitCode)
+	}()
 }
 
 // signalContext ends at the first SIGTERM or SIGINT. The second one, or stopDeadline, exits the process.

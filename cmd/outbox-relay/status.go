@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -33,13 +34,14 @@ status asks the running relay at http.address, or at the default address if ther
 while the configuration file is invalid.
 
 Exit codes: 0 if every source is ready (publishing, or a healthy standby), 1 if a source is not ready or the relay is
-not running, 64 for a usage error, and 78 for a configuration error. A relay can be ready and still have problems.`,
+not running, 6 if status cannot tell, for example because the relay refuses the request or does not respond, 64 for a
+usage error, and 78 for a configuration error. A relay can be ready and still have problems.`,
 		Args: noArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
 			return a.withRelay(source, func(cfg *config.Config) error {
 				if live {
 					wait.await(func() bool { return checkAlive(cfg.HTTP) == nil })
-					return a.liveness(cfg)
+					return a.liveness(cfg, asJSON)
 				}
 				if err := wait.awaitReady(cfg, source); err != nil {
 					return err
@@ -50,16 +52,20 @@ not running, 64 for a usage error, and 78 for a configuration error. A relay can
 	}
 	c.Flags().BoolVar(&asJSON, "json", false, "print the status as JSON, as /status returns it")
 	c.Flags().BoolVar(&live, "live", false,
-		"only check that the process is alive (/healthz), even if it is halted or paused; for a container's health check")
+		"only check that the process is alive (/healthz), even if it is halted or paused; for a container's\n"+
+			"health check. Exits with 1 if the process does not respond")
 	c.Flags().Var(&wait, "wait",
 		"first wait up to this long, such as 30s, for the relay to be ready, reloaded and checked")
 	sourceFlag(c, &source, "all if not given")
 	return c
 }
 
-func (a *cli) liveness(cfg *config.Config) error {
+func (a *cli) liveness(cfg *config.Config, asJSON bool) error {
 	if err := checkAlive(cfg.HTTP); err != nil {
-		return err
+		return badNews{err} // silence is the answer here, and Docker defines only 0 and 1 for a health check
+	}
+	if asJSON {
+		return writeLine(a.out, map[string]bool{"alive": true})
 	}
 	_, err := fmt.Fprintln(a.out, "alive")
 	return err
@@ -78,13 +84,16 @@ func checkAlive(h config.HTTP) error {
 
 func (a *cli) status(cfg *config.Config, source string, asJSON bool) error {
 	v, body, err := fetchStatus(cfg)
+	if errors.Is(err, errNoRelay) {
+		return badNews{err}
+	}
 	if err != nil {
 		return err
 	}
 	ready := v.Ready
 	if source != "" {
 		if err := only(v, source); err != nil {
-			return err
+			return badNews{err}
 		}
 		var b bytes.Buffer
 		if err := writeJSON(&b, v.Sources[0]); err != nil {

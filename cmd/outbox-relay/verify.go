@@ -57,8 +57,8 @@ the missing and different rows, add --repair.
 It reads the tables, the checkpoint, the topics and, for deleted rows, the binlog. It changes nothing unless
 you pass --repair, and it is safe to use while the relay is running.
 
-Exit codes: 0 nothing is missing or different, 1 rows are missing or different or the command failed, 6 some
-rows could not be checked, 64 usage, 78 configuration.`,
+Exit codes: 0 nothing is missing or different, 1 rows are missing or different, 6 some or all rows could
+not be checked, for example because a server is unreachable, 64 usage, 78 configuration.`,
 		Example: `  outbox-relay verify --since 2h
   outbox-relay verify --ids 4700..4800 --repair
   outbox-relay verify --table app.outbox_events --partition p1`,
@@ -67,10 +67,14 @@ rows could not be checked, 64 usage, 78 configuration.`,
 				return usageError{err}
 			}
 			defer v.tally.Close()
-			if err := v.each(c, v.verify); err != nil {
-				return err
+			err := v.each(c, v.verify)
+			if err == nil {
+				err = v.conclude()
 			}
-			return v.conclude()
+			if err != nil && v.wrong {
+				return badNews{err}
+			}
+			return err
 		},
 	}
 	v.commonFlags(c)
@@ -204,7 +208,8 @@ func (v *verification) verify(ctx context.Context, source *inspect.Inspector) er
 	if err == nil && v.repair {
 		v.settle(ctx, source, last, shown.Repaired, began)
 	}
-	v.wrong = v.wrong || last.Counts[verify.Missing]+last.Counts[verify.Different] > 0
+	outdated := shown.AfterRepair == nil && shown.Repaired != nil && *shown.Repaired == shown.Repairable
+	v.wrong = v.wrong || !outdated && last.Counts[verify.Missing]+last.Counts[verify.Different] > 0
 	v.unproved = v.unproved || last.Counts[verify.Unknown] > 0 || last.Incomplete
 	err = cmp.Or(err, v.tally.Add(ctx, last))
 	if v.asJSON {
