@@ -22,6 +22,8 @@ Use --minimal unless the relay will mark published rows or poll the table. The m
 no index on them, which makes each INSERT cheaper. It suits the configuration of "init --production", which deletes rows
 without marking them.
 
+The statement leaves an existing table of that name unchanged, so you can apply it more than once.
+
 It reads no configuration and connects to no server.
 
 Exit codes: 0 success, 64 usage error.`,

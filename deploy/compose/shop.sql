@@ -2,7 +2,7 @@ CREATE DATABASE IF NOT EXISTS shop;
 USE shop;
 
 -- As "outbox-relay schema" prints it.
-CREATE TABLE `outbox_events` (
+CREATE TABLE IF NOT EXISTS `outbox_events` (
   id              BIGINT UNSIGNED NOT NULL AUTO_INCREMENT PRIMARY KEY,
   aggregate_type  VARCHAR(64)  NOT NULL,
   aggregate_id    VARCHAR(255) NOT NULL,

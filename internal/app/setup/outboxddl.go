@@ -37,5 +37,5 @@ func OutboxDDL(name string, minimal bool) (string, error) {
 		columns += stateColumns
 	}
 	const options = "ENGINE=InnoDB DEFAULT CHARSET=utf8mb4 COLLATE=utf8mb4_bin"
-	return "CREATE TABLE " + name + " (" + columns + "\n) " + options + ";\n", nil
+	return "CREATE TABLE IF NOT EXISTS " + name + " (" + columns + "\n) " + options + ";\n", nil
 }
