@@ -189,6 +189,65 @@ func TestAMisspelledTableDoesNotBlockTheCorrectedCommand(t *testing.T) {
 	}
 }
 
+func TestATableThatNeverMatchedDoesNotBlockTheCorrectedCommand(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		wrong, flags string
+		atPosition   bool // instead of a snapshot
+		denied       bool // the account may read only the right table
+	}{
+		"another case":   {wrong: "O"},
+		"a chosen name":  {wrong: "oo", flags: " --set name=never-matched", atPosition: true},
+		"a denied table": {wrong: "oo", atPosition: true, denied: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			r := newTrial(t, sandbox.SharedMySQL(t))
+			if query(t, r.m, "SELECT @@lower_case_table_names") != "0" && c.wrong == "O" {
+				t.Skip("this server ignores case")
+			}
+			if c.atPosition {
+				c.flags += r.startHere()
+			}
+			if c.denied {
+				c.flags += r.accountForOneTable()
+			}
+			r.add("o", "a", "{}")
+			r.types(0, r.line(runOnce, c.wrong)+c.flags)
+			r.add("o", "b", "{}")
+
+			r.types(0, r.line(runOnce, "o")+c.flags)
+			r.wantKeys("outbox.event."+r.kind, "a", "b")
+		})
+	}
+}
+
+// startHere returns the flags that start a relay at the server's current position.
+func (r trial) startHere() string {
+	r.t.Helper()
+	return " --set source.position=gtid --set 'source.start=" + query(r.t, r.m, "SELECT @@GLOBAL.gtid_executed") + "'"
+}
+
+// accountForOneTable returns the flag for a new account that may read only the table o.
+func (r trial) accountForOneTable() string {
+	r.t.Helper()
+	user := r.db[max(0, len(r.db)-32):]
+	mysqlExec(r.t, r.m, "CREATE USER `"+user+"` IDENTIFIED BY 'relay'", "GRANT SELECT ON "+r.db+".o TO `"+user+"`",
+		"GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO `"+user+"`")
+	return " --mysql mysql://" + user + "@" + r.m.Addr()
+}
+
+func TestACheckpointStaysIfADeniedTableHasARow(t *testing.T) {
+	t.Parallel()
+	r := newTrial(t, sandbox.SharedMySQL(t))
+	mysqlExec(t, r.m, "CREATE TABLE "+r.db+".hidden "+outboxColumns)
+	flags := r.accountForOneTable() + r.startHere()
+	r.types(0, r.line(runOnce, "hidden")+flags)
+	r.add("hidden", "a", "{}")
+
+	holds(t, r.types(1, r.line(runOnce, "o")+flags), []string{"not a checkpoint of this relay"})
+}
+
 func TestACheckpointStaysIfItsTableWasCreatedLater(t *testing.T) {
 	t.Parallel()
 	r := newTrial(t, sandbox.SharedMySQL(t))

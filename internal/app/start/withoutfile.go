@@ -10,8 +10,10 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync/atomic"
 
 	"outbox-relay/binlog"
+	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/checkpoint/filestore"
 	"outbox-relay/config"
@@ -19,6 +21,7 @@ import (
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/router"
@@ -82,8 +85,9 @@ func findUnused(ctx context.Context, cfg *config.Config, f setup.RunOptions) (*c
 		c = readUnderItsName(cfg.Checkpoint.Path)
 	}
 
-	// Under its own name, the relay keeps the checkpoint's position, and a rule can start only in these two ways.
-	canStart := refusal != nil || cfg.Source.Start == config.StartSnapshot || cfg.Source.Start == config.StartLatest
+	// Only a file is removed. In another store the relay keeps the position, and a rule can start only in these two ways.
+	canStart := cfg.Checkpoint.Store == config.StoreFile ||
+		cfg.Source.Start == config.StartSnapshot || cfg.Source.Start == config.StartLatest
 	switch {
 	case c == nil:
 	case !tablesOverlap(c.Tables, setup.NamesOf(cfg)):
@@ -124,7 +128,12 @@ func continueStep(cfg *config.Config, c *checkpoint.Checkpoint) problem.Step {
 // showsNoRow reports whether c has no trace of an outbox row, whether published, waiting or lost.
 func showsNoRow(c *checkpoint.Checkpoint) bool {
 	h := rulehistory.Decode(c.RuleHistory)
-	if h == nil || c.TopicIDs != "" || c.Stalled != nil || len(c.Losses)+len(c.Skipped)+len(h.Renames.Tables) > 0 {
+	if h == nil || c.TopicIDs != "" || c.Stalled != nil || len(c.Skipped)+len(h.Renames.Tables) > 0 {
+		return false
+	}
+
+	// A first start reports that it may have left out rows if it cannot read a table, and so does the next first start.
+	if slices.ContainsFunc(c.Losses, func(l loss.Loss) bool { return l.Reason != loss.StartLatest }) {
 		return false
 	}
 	for _, s := range h.Starts {
@@ -137,23 +146,57 @@ func showsNoRow(c *checkpoint.Checkpoint) bool {
 	return true
 }
 
-// lacksTables reports whether the source is the server of c, and is certain to have none of the tables of c.
+// lacksTables reports whether the source is the server of c, and has none of the tables of c. MySQL does not tell an
+// account whether a table that it may not read exists. Such a table counts as missing if the binlog has no row of it.
 func lacksTables(ctx context.Context, cfg *config.Config, c *checkpoint.Checkpoint) (lacks bool) {
 	names, err := setup.TablesNow(ctx, cfg, setup.Login(cfg), c.Tables)
 	if err != nil {
 		return false
 	}
+
+	var denied []binlog.TableName
 	_ = setup.OnSource(ctx, cfg, func(conn *binlog.Conn, l binlog.Login) error {
 		mayExist := func(name string) bool {
 			table, _ := router.ParseTableName(name) // it is from a valid rule
 			_, err := conn.Rows(ctx, setup.ReadTimeout, "SELECT 1 FROM "+sqlname.QuoteTable(table)+" LIMIT 0")
+			if binlog.TableDenied(err) {
+				denied = append(denied, binlog.TableName(table))
+				return false
+			}
 			return !binlog.TableMissing(err)
 		}
 		server, err := conn.Server(l.At())
 		lacks = err == nil && (c.SourceUUID == "" || hasHistoryOf(server, c)) && !slices.ContainsFunc(names, mayExist)
 		return err
 	})
-	return lacks
+	return lacks && (len(denied) == 0 || c.Polling || hasNoInsertAfter(ctx, cfg, c.GTIDSet, denied))
+}
+
+// hasNoInsertAfter reports whether the binlog could be read from start to its end, and has no INSERT into tables.
+func hasNoInsertAfter(ctx context.Context, cfg *config.Config, start *gtid.Set, tables []binlog.TableName) bool {
+	cfg = setup.ForDryRun(cfg) // a replica identity of its own
+	o := binlog.Options{
+		Name: cfg.Name, Login: setup.Login(cfg), Addresses: cfg.Source.Addresses, Start: start,
+		Primary: cfg.Source.ReadFrom == config.ReadFromPrimary, Logger: slog.New(slog.DiscardHandler),
+		IgnoreStatementWrites: true, SkipUnknownXA: true,
+		SchemaChanged: func(binlog.SchemaChange) {}, // a reader needs this or a watched table
+		Memory:        setup.Share(cfg, setup.OpenShare), SpoolDir: setup.WritableSpoolDir(cfg), SpoolLimit: int64(cfg.Limits.Spool),
+	}
+	var inserted atomic.Bool
+	for _, table := range tables {
+		o.Retired = append(o.Retired, binlog.RetiredTable{Name: table, Passed: func() { inserted.Store(true) }})
+	}
+	reader, err := binlog.New(o)
+	if err != nil {
+		return false
+	}
+	defer reader.Close()
+
+	for {
+		if tx, err := reader.Next(ctx); err != nil || inserted.Load() || tx.CaughtUp {
+			return err == nil && !inserted.Load()
+		}
+	}
 }
 
 // PassUnused keeps a checkpoint that has never matched a table from blocking the run of cfg, whose rules it may change.
@@ -162,7 +205,7 @@ func PassUnused(ctx context.Context, cfg *config.Config, f setup.RunOptions, log
 	if unused == nil {
 		return err
 	}
-	if unused.Name == cfg.Name { // the user has chosen the name, so the tables are merely new to this relay
+	if cfg.Checkpoint.Store != config.StoreFile { // the name is this relay's, so the tables are merely new to it
 		for i, t := range cfg.Tables {
 			cfg.Tables[i].From = cmp.Or(t.From, cfg.Source.Start)
 		}

@@ -82,6 +82,7 @@ func TestWhichCheckpointsShowNoRow(t *testing.T) {
 		"a row was published":   {missing, func(c *saved) { c.TopicIDs = "cluster topic=id" }, false},
 		"a row is waiting":      {missing, func(c *saved) { c.Stalled = new(checkpoint.Stalled) }, false},
 		"a row may be lost":     {missing, func(c *saved) { c.Losses = loss.List{{}} }, false},
+		"the table was denied":  {missing, func(c *saved) { c.Losses = loss.List{{Reason: loss.StartLatest}} }, true},
 		"there is no history":   {missing, func(c *saved) { c.RuleHistory = "" }, false},
 	} {
 		stored := savedBy(t, c.content, fromArguments(t))

@@ -35,6 +35,9 @@ func (t *Table) Content(ctx context.Context, c *mysqlconn.Conn) (content rulehis
 		selected, order = sqlname.Quote(content.Column), " ORDER BY 1 DESC"
 	}
 	rows, err := c.Rows(ctx, queryTimeout, "SELECT "+selected+" FROM "+sqlname.QuoteTable(t.Name)+order+" LIMIT 1")
+	if mysqlconn.TableMissing(err) { // information_schema may have described a table whose name differs only in case
+		return rulehistory.Content{Empty: true}, err
+	}
 	content.Empty = len(rows) == 0
 	if content.Empty {
 		return content, err
