@@ -94,7 +94,7 @@ func TestAnACLForOneTopicDoesNotHideThatAnotherIsMissing(t *testing.T) {
 
 	// The rows cannot be read.
 	out, code := o.try("outbox-relay check --acls --set source.password=wrong")
-	if wantCount(t, out, "No ACL is missing", 0); code != 1 {
+	if wantCount(t, out, "No ACL is missing", 0); code != exitUnproved {
 		t.Errorf("without a login to MySQL it exits %d: %s", code, out)
 	}
 
@@ -115,7 +115,7 @@ func TestOnePassAddsEveryMissingACL(t *testing.T) {
 	t.Parallel()
 	o, others := besideAnotherTeam(t, false)
 	out, code := o.try("outbox-relay check --acls --set kafka.sasl.password=wrong")
-	if code != 1 {
+	if code != exitUnproved {
 		t.Errorf("without a login it exits %d: %s", code, out)
 	}
 

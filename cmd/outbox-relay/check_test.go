@@ -97,7 +97,7 @@ func TestStatusAsksTheRunningRelay(t *testing.T) {
 	}
 
 	c = s.start("status", "--set", "name=other")
-	if code := c.wait(); code != 1 {
+	if code := c.wait(); code != exitUnproved {
 		t.Errorf("exit code %d for another relay", code)
 	}
 	holds(t, c.last(), []string{`is called "` + relayName(t) + `", but this configuration is for "other"`})
@@ -134,13 +134,13 @@ func TestStatusOfSomethingElse(t *testing.T) {
 		frozen.URL: "did not respond within 4s; see its log",
 	} {
 		c := s.start("status", "--set", "http.address="+strings.TrimPrefix(url, "http://"))
-		if code := c.wait(); code != 1 {
+		if code := c.wait(); code != exitUnproved {
 			t.Errorf("exit code %d", code)
 		}
 		holds(t, c.last(), []string{want})
 	}
 	c := s.start("status", "--set", "http.address=:0")
-	if code := c.wait(); code != 1 || !strings.Contains(c.last(), "set a fixed port") {
+	if code := c.wait(); code != exitUnproved || !strings.Contains(c.last(), "set a fixed port") {
 		t.Errorf("port 0: %d, %s", code, c.last())
 	}
 }

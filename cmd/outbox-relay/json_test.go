@@ -17,7 +17,7 @@ import (
 	"outbox-relay/internal/testkit/sandbox"
 )
 
-// jsonCommands has, for each command with --json, the arguments that it requires and its exit codes while no relay runs.
+// jsonCommands has the required arguments of each command with --json, and its exit codes while no relay runs.
 var jsonCommands = map[string]struct {
 	args                 string
 	mysqlDown, kafkaDown int

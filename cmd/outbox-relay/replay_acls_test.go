@@ -44,9 +44,9 @@ tables: [{table: %s, topic: "to.{aggregate_type}"}]
 	holds(t, s.exits(1, "replay", "--ids=1", "--dry-run", creates), []string{"--operation Create --topic to.a"})
 
 	const group = "User:relay --operation Read --group "
-	holds(t, s.exits(1, "dead-letter", "list"), []string{"--operation Read --topic " + dead, group})
+	holds(t, s.exits(exitUnproved, "dead-letter", "list"), []string{"--operation Read --topic " + dead, group})
 	grant(dead, sarama.AclOperationRead)
-	holds(t, s.exits(1, "dead-letter", "list"), []string{group})
+	holds(t, s.exits(exitUnproved, "dead-letter", "list"), []string{group})
 }
 
 // runKafkaWithGroupACL starts a broker on which the user relay may use every topic and group. It also returns the ACL

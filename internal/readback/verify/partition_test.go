@@ -139,7 +139,7 @@ func TestPartitionsByTime(t *testing.T) {
 			s.verify(0, "1 delivered", "--partition", "old")
 			s.verify(6, "1 delivered", "--partition", "current") // although a later partition has a row
 			s.verify(6, "1 delivered", "--partition", "pmax")
-			s.prints(1, "the table has no partition", "verify", "--partition", "p`1")
+			s.prints(6, "the table has no partition", "verify", "--partition", "p`1")
 			s.prints(64, "whole partition", "verify", "--partition", "old", "--since", "1h")
 		})
 	}

@@ -174,7 +174,7 @@ func TestIDsThatAUserTypes(t *testing.T) {
 	commandSays(t, s.relay, 1, "1 of the ids match no row", "replay", table, "--key=n", "--ids", "1, 4..6", "--yes")
 	commandSays(t, s.relay, 6, "1 of the ids match no row", "verify", table, "--key=n", "--ids", "6", "--from", "table")
 	commandSays(t, s.relay, 64, "one value for each column", "replay", "--key", "n/k", "--ids", "1", "--yes")
-	commandSays(t, s.relay, 1, "no possible loss has the id", "verify", "--loss", "0", "--repair", "--yes")
+	commandSays(t, s.relay, 6, "no possible loss has the id", "verify", "--loss", "0", "--repair", "--yes")
 	if n := len(committedMessages(t, topic)); n != 4 {
 		t.Errorf("Kafka has %d records, want 4", n)
 	}

@@ -182,7 +182,8 @@ func TestCommandsOfSeveralSources(t *testing.T) {
 	run(0, []string{"shards-shard1: publishing resumed", "shards-shard2: publishing resumed"}, "resume")
 	run(0, []string{"shards-shard1\n", "shards-shard2\n", s.Shard(0).Addr(), s.Shard(1).Addr(), "1 match now: app.orders_outbox"}, "check")
 	run(0, []string{`"name": "shards-shard2"`, "!" + s.Shard(0).Addr()}, "check", "--source", "shard2", "--json")
-	run(1, []string{"shards-shard1\n", "shards-shard2\n", "does not exist"}, "dead-letter", "list") // nothing was ever poison
+	// Nothing was ever poison.
+	run(6, []string{"shards-shard1\n", "shards-shard2\n", "does not exist"}, "dead-letter", "list")
 	if code, _, err := r.Stop(testContext(t)); err != nil || code != 0 {
 		t.Errorf("stopped with code %d: %v", code, err)
 	}
