@@ -18,7 +18,7 @@ func TestAHaltSpellsABinaryIDAsTheCommandsDo(t *testing.T) {
 
 func TestTheLogOfAHaltOffersToPublishTheRowBeforeDroppingIt(t *testing.T) {
 	for reason, want := range map[string]string{
-		"invalid_headers": "or correct the row in its table, and run: outbox-relay fix ",
+		"invalid_headers": "or correct the row in its table unless it was deleted, and run: outbox-relay fix ",
 		"too_large":       "after you have changed the topic or corrected the row, try again with: outbox-relay fix ",
 	} {
 		h := &HaltError{Poison: &Poison{Reason: reason, Table: "app.o", ID: "7"}, relay: &Relay{}, command: "skip"}

@@ -71,14 +71,14 @@ func (p Problem) WithFix(complete func(command string) string) Problem {
 		// Correcting the row comes first if the row is probably wrong. After then prefixes the text of the former first step,
 		// to make that step an alternative. Otherwise correcting the row is the last step that loses nothing.
 		if step, ok := p.FixRow(complete); ok && p.hasWrongValue() {
-			step.Text = "correct the row in its table, and run"
+			step.Text = "correct the row in its table unless it was deleted, and run"
 			p.Steps = slices.Concat(Steps{step}, p.Steps.After("or, if your application writes such rows on purpose, "))
 		} else if ok {
 			p.Steps = p.Steps.insertBeforeGiveUp(step)
 		}
 	case p.Code == TopicStalled && canDiscard && p.Countable:
 		if !p.Steps.Has(Publish) { // in poll mode, the problem already has a step that publishes the rows
-			const correct = "if the rows name a wrong topic, correct them in their table, and run"
+			const correct = "if the rows name a wrong topic, correct them in their table unless they were deleted, and run"
 			p.Steps = p.Steps.insertBeforeGiveUp(Run(Publish, correct, complete(command)).Restarting())
 		}
 		discard := "to permanently discard the rows that wait for topic " + p.Topic + " and are not corrected, run"
@@ -155,7 +155,7 @@ func (p Problem) FixRow(complete func(command string) string) (_ Step, ok bool) 
 	case p.Steps.Has(Publish): // only the row's copy in the binlog is unusable, so there is nothing to correct
 		text = "to publish such rows from their table, run"
 	default:
-		text = "or correct the row in its table, and run"
+		text = "or correct the row in its table unless it was deleted, and run"
 	}
 
 	return Run(Fix, text, complete("outbox-relay fix "+quote.Shell(p.ID))).Restarting(), true

@@ -236,5 +236,5 @@ func (p *deadLetterPlan) whyRowUnusable(e *deadletter.Entry) string {
 	case state == rowGone:
 		return "the dead letter's row was not found"
 	}
-	return "the row in the table cannot be published either: " + p.rows[rowIDOf(e)].finding.Detail
+	return "its row cannot be published either: " + p.rows[rowIDOf(e)].finding.Detail
 }

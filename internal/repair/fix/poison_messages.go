@@ -114,6 +114,7 @@ func describePermitPlan(rows, others poisonrows.Rows) string {
 // haltSteps returns the steps for the current halt. The relay sees only the row at which it is halted, so its steps are
 // improved with the count, if there is one:
 //   - The step that raises the size limit is for the topic's largest record, and not only for the halt's row.
+//   - The step that corrects the row is replaced if the row has been deleted.
 //   - The relay's --give-up --all is removed, and is offered again only if the count includes the halt's row and at
 //     least one other row.
 func (c *poisonRun) haltSteps() problem.Steps {
@@ -129,7 +130,16 @@ func (c *poisonRun) haltSteps() problem.Steps {
 	if large && !slices.ContainsFunc(steps, func(s problem.Step) bool { return s.Command == limit.Command }) {
 		steps = slices.Insert(steps, 0, limit)
 	}
-	if c.count.Rows.Index(halt.Position) >= 0 && len(c.count.Rows) > 1 {
+
+	at := c.count.Rows.Index(halt.Position)
+	i := slices.IndexFunc(steps, func(s problem.Step) bool {
+		return s.Kind == problem.Fix && strings.HasPrefix(s.Command, fixCommand(p.ID))
+	})
+	if at >= 0 && c.count.Rows[at].State == poisonrows.Gone && !rejectedByKafka(halt) && i >= 0 {
+		steps[i] = problem.Do("the row has been deleted, so it cannot be corrected; insert the event again with a new " +
+			"id, and then discard this row with --give-up")
+	}
+	if at >= 0 && len(c.count.Rows) > 1 {
 		steps = append(steps, problem.GiveUpAllStep(p.ID, c.CompleteCommand))
 	}
 	return steps

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"outbox-relay/internal/poisonrows"
 	"outbox-relay/internal/problem"
@@ -181,7 +182,7 @@ func (pr *problemRun) planStall(ctx context.Context) (*poisonrows.Count, error) 
 	// For example, fix was started with other rules than the relay.
 	case len(count.Rows) == 0:
 		return nil, pr.leaveToOperator()
-	case len(count.Rows.In(poisonrows.Corrected)) == 0 && !pr.GiveUp:
+	case len(count.Rows.In(poisonrows.Corrected, poisonrows.Gone)) == 0 && !pr.GiveUp:
 		return nil, staysOpen("none of the waiting rows has been corrected to use another topic", pr.problem.Steps.Shown()...)
 	}
 
@@ -189,7 +190,7 @@ func (pr *problemRun) planStall(ctx context.Context) (*poisonrows.Count, error) 
 	// Lost returns the rows that are uncorrected or deleted, which the skip would discard.
 	if lost := len(count.Rows.Lost()); lost > 0 && !pr.GiveUp {
 		why := "nothing was changed, because " + quote.Counted(lost, "waiting row is", "waiting rows are") + " not corrected"
-		return nil, staysOpen(why, pr.problem.Steps.Shown()...)
+		return nil, staysOpen(why, pr.uncorrectedSteps(count.Rows)...)
 	}
 
 	corrected := count.Rows.In(poisonrows.Corrected)
@@ -202,6 +203,35 @@ func (pr *problemRun) planStall(ctx context.Context) (*poisonrows.Count, error) 
 		}
 	}
 	return count, err
+}
+
+// uncorrectedSteps returns the steps for waiting rows of which some are not corrected. A deleted row cannot be
+// corrected, but the binlog has its INSERT, so replay can send that to another topic. The relay still waits afterwards,
+// because it cannot know that the other topic was the right one.
+func (pr *problemRun) uncorrectedSteps(rows poisonrows.Rows) problem.Steps {
+	steps, gone := pr.problem.Steps.Shown(), rows.In(poisonrows.Gone)
+	if len(gone) == 0 {
+		return steps
+	}
+
+	steps = slices.DeleteFunc(slices.Clone(steps), func(s problem.Step) bool {
+		_, runsFix := pr.fixFlagsOf(s)
+		return runsFix
+	})
+	if len(rows.In(poisonrows.StillPoison)) > 0 {
+		steps = append(steps, problem.Do("if the rows name a wrong topic, correct those that are still in their table"))
+	}
+
+	// Selecting by time keeps the command short, and includes the rows that arrive until the command runs.
+	oldest := slices.MinFunc(gone, func(a, b poisonrows.Row) int { return cmp.Compare(a.CommitMicros, b.CommitMicros) })
+	since := time.UnixMicro(oldest.CommitMicros).UTC().Format(time.RFC3339Nano)
+	replay := "outbox-relay replay --from binlog --since " + since + " --only-topic " + quote.Shell(pr.problem.Topic)
+	return append(steps,
+		problem.Run(problem.Publish, "deleted rows cannot be corrected; if they name a wrong topic, stop the application "+
+			"from writing such rows, and publish them from the binlog to the right topic with",
+			pr.CompleteCommand(replay+" --topic <topic>")),
+		pr.giveUpStep("then end the wait for topic "+pr.problem.Topic+", which permanently discards any row that is "+
+			"neither replayed nor corrected, with"))
 }
 
 // includeNewlyCorrected looks the waiting rows up again, and updates in place the elements of rows that have been

@@ -56,6 +56,8 @@ func TestWhatEndsAStall(t *testing.T) {
 		"a right topic":    {given{stalled("bb")}, byID, outcome{says: "none of the waiting rows has been corrected"}},
 		"some are junk":    {given{stalled("cbb")}, byID, outcome{says: "2 waiting rows are not corrected"}},
 		"one is deleted":   {given{stalled("cg")}, byID, outcome{says: "1 deleted"}},
+		"all are deleted":  {given{stalled("gg")}, byID, outcome{says: "--only-topic oders --topic <topic>"}},
+		"some are deleted": {given{stalled("bg")}, byID, outcome{says: "correct those that are still in their table"}},
 		"junk":             {given{stalled("bgc")}, givingUp, closes("skip oders, publish 3, dismiss, gave up")},
 		"none to give up":  {given{stalled("c")}, givingUp, closes("skip oders, publish 1, dismiss")},
 		"an outage":        {given{stalled("b"), outage}, givingUp, outcome{}},

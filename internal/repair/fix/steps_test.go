@@ -7,6 +7,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"outbox-relay/internal/poisonrows"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/readback/verify"
@@ -159,7 +160,9 @@ func TestAnUncorrectedRowKeepsTheStepThatCorrectsIt(t *testing.T) {
 		"a wrong value": {"null_key", []string{
 			"correct the row in its table", "then run", "or, if your application writes such rows on purpose, change the rule",
 		}},
-		"another reason": {"bad_value", []string{"change the rule", "or correct the row in its table, and run"}},
+		"another reason": {"bad_value", []string{
+			"change the rule", "or correct the row in its table unless it was deleted, and run",
+		}},
 	} {
 		p := problem.Problem{
 			ID: "a-1", Code: problem.PoisonRow, Reason: c.reason, Rows: problem.Rows{FirstIDs: []string{"7"}},
@@ -171,6 +174,34 @@ func TestAnUncorrectedRowKeepsTheStepThatCorrectsIt(t *testing.T) {
 		hasText := func(s problem.Step, text string) bool { return s.Text == text }
 		if !slices.EqualFunc(got[:min(len(got), len(c.want))], c.want, hasText) {
 			t.Errorf("%s: got %q, want %q first", name, got.Line(), c.want)
+		}
+	}
+}
+
+func TestADeletedRowHasNoStepThatCorrectsIt(t *testing.T) {
+	for name, c := range map[string]struct {
+		row, reason    string // row is a letter of deployed
+		corrects, anew bool
+	}{
+		"deleted":               {"g", "null_key", false, true},
+		"for another reason":    {"g", "bad_value", false, true},
+		"still in its table":    {"b", "null_key", true, false},
+		"too large and deleted": {"g", "too_large", false, false}, // a higher limit publishes it
+	} {
+		w := deployed(c.row)
+		halt := w.halts[0]
+		halt.PoisonReason = c.reason
+		p := problem.Problem{
+			ID: "a-1", Code: problem.PoisonRow, Reason: c.reason, Rows: problem.Rows{FirstIDs: []string{"1"}},
+			Steps: problem.Steps{problem.Do("change the rule"), problem.Run(problem.GiveUp, "run", "outbox-relay skip")},
+		}.WithFix(strings.Clone)
+		run := newPoisonRun(&problemRun{Job: &Job{ID: p.ID, Source: w}, problem: p})
+		run.status = &relay.Status{Halt: &halt.HaltStatus, Problems: []problem.Problem{p}}
+		run.count = &poisonrows.Count{Rows: w.counted}
+
+		got := run.nextSteps(&openError{steps: run.haltSteps()}).Line()
+		if strings.Contains(got, "correct the row in") != c.corrects || strings.Contains(got, "event again") != c.anew {
+			t.Errorf("%s: the steps are %s", name, got)
 		}
 	}
 }

@@ -5,6 +5,7 @@ package e2e_test
 import (
 	"encoding/json"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -31,6 +32,36 @@ func TestABackupsLockHasAStepFromTheStart(t *testing.T) {
 		}
 		return slices.ContainsFunc(st.Problems, func(p problem.Problem) bool { return p.Steps.Has(problem.Find) })
 	})
+}
+
+func TestADeletedRowWithAMisspelledTopicIsReplayed(t *testing.T) {
+	t.Parallel()
+	s := fixSite{auditSite: newAuditSite(t, e2e.SiteOptions{}, false)}
+	s.run()
+	s.exec("BEGIN; " + e2e.InsertStatement(e2e.Row{Kind: "oder", Key: "a"}) + "; DELETE FROM orders_outbox; COMMIT")
+	var stall problem.Problem
+	sandbox.Eventually(t, "the rows can be skipped", func() bool {
+		stall = s.listed(problem.TopicStalled)
+		return stall.Steps.Has(problem.GiveUp)
+	})
+
+	out, err := s.relay.Command(t.Context(), "fix", stall.ID, "--yes")
+	sandbox.Require(t, err)
+	printed := regexp.MustCompile(`outbox-relay (replay|fix) .*`).FindAllString(out.Stdout, -1)
+	if len(printed) != 2 {
+		t.Fatalf("fix does not print a replay and its own end:\n%s", out.Stdout)
+	}
+	right := strings.Replace(stall.Topic, "oder", "order", 1)
+	for _, command := range printed {
+		s.follow(strings.Replace(command, "<topic>", right, 1) + " --yes")
+	}
+
+	if st := s.audited(); len(st.Problems) > 0 {
+		t.Errorf("still listed: %+v", st.Problems)
+	}
+	if records := committedMessages(t, right); len(records) != 1 || string(records[0].Key) != "a" {
+		t.Errorf("topic %s has %+v", right, records)
+	}
 }
 
 func TestARowWithAMisspelledTopicIsCorrected(t *testing.T) {
