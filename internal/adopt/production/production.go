@@ -29,6 +29,8 @@ type Setting struct {
 	Key string
 	// Section is the key path under which Lines belong, such as tables[1].after_publish.
 	Section string
+	// Table is the table or pattern that a Cleanup is for.
+	Table config.TableName
 	// Lines are YAML. What only the user knows is a placeholder in <>.
 	Lines []string
 	// Why says what the setting does.
@@ -97,7 +99,7 @@ func cleanups(c *config.Config) (all []Setting) {
 	for i, rule := range c.Tables {
 		a := &c.Tables[i].AfterPublish
 		all = append(all, Setting{
-			Key: Cleanup, Section: fmt.Sprintf("tables[%d].after_publish", i),
+			Key: Cleanup, Section: fmt.Sprintf("tables[%d].after_publish", i), Table: rule.Table,
 			Lines:   []string{"action: delete", "retention: " + quote.Duration(retention)},
 			Why:     "deletes published rows; no worker may poll them",
 			lacking: a.Action != config.ActionDelete && !seen[rule.Table],

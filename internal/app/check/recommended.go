@@ -8,6 +8,7 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/adopt/production"
 	"outbox-relay/internal/app/setup"
+	"outbox-relay/router"
 )
 
 // Recommendation is a part of the recommended setup that a configuration lacks. It is no warning.
@@ -19,6 +20,15 @@ type Recommendation struct {
 	Why   string   `json:"why"`
 	// Commands follow the change if the relay has run before. It must be stopped for them.
 	Commands []string `json:"commands,omitempty"`
+
+	cleanups []cleanupOf
+}
+
+// cleanupOf is a table or pattern of one source, for which a cleanup is recommended in a section of the file.
+type cleanupOf struct {
+	under  string
+	source *config.Config
+	table  router.TableName
 }
 
 // Recommend returns what a whole file lacks. advice returns the options for the commands of one source.
@@ -42,6 +52,10 @@ func Recommend(cfg *config.Config, advice func(one *config.Config) setup.RunOpti
 			r := &all[at]
 			if !slices.Contains(r.Under, under) {
 				r.Under = append(r.Under, under)
+			}
+			if s.Key == production.Cleanup {
+				table := router.TableName{Schema: s.Table.Schema, Name: s.Table.Table}
+				r.cleanups = append(r.cleanups, cleanupOf{under, one, table})
 			}
 			if s.Key == production.Store {
 				const move = "outbox-relay checkpoint move --from checkpoint.store=file"
