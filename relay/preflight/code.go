@@ -10,7 +10,7 @@ import (
 // beforeSubject has the names of the areas and checks that are followed by a subject, such as an address or a topic.
 var beforeSubject = []string{
 	"source", "broker", "topic", "topics", "checkpoint topic", "transactional.id", "group",
-	"table", "rules of", "snapshot of", "delay", "removed rule", "other tables named",
+	"table", "rules of", "snapshot of", "delay", "other tables named",
 }
 
 // Code identifies the item's check for scripts, as in "kafka.topic". It is the area and the name without their

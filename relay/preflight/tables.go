@@ -13,7 +13,6 @@ import (
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/servercheck"
 	"outbox-relay/internal/problem/checks"
-	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/table/misfit"
 	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/router"
@@ -34,35 +33,6 @@ func (q *source) tables(ctx context.Context) {
 		} else {
 			seen[name] = true
 			q.table(ctx, rules, name)
-		}
-	}
-	q.removedPatterns(ctx, rules)
-}
-
-// removedPatterns warns of the tables that the checkpoint's patterns match and the rules do not. That is how tenants
-// lose rows while their tables are renamed one by one.
-func (q *source) removedPatterns(ctx context.Context, rules *router.Router) {
-	if q.plan.stored == nil {
-		return
-	}
-	watched := rules.Tables()
-	hasRule := func(t binlog.TableName) bool {
-		return slices.ContainsFunc(watched, func(rule router.TableName) bool {
-			return rule.Covers(router.TableName(t), q.server.FoldCase)
-		})
-	}
-	for _, text := range q.plan.stored.Tables {
-		pattern, err := router.ParseTableName(text)
-		if err != nil || !pattern.IsPattern() || slices.Contains(watched, pattern) {
-			continue
-		}
-		found, err := q.conn.MatchingTables(ctx, statementTimeout, binlog.TableName(pattern), q.server.FoldCase)
-		left := slices.DeleteFunc(found, hasRule)
-		if err == nil && len(left) > 0 {
-			q.add(Warning, "removed rule "+text, "removing this rule leaves %s without a rule, such as %s; new rows in "+
-				"those tables will not be published",
-				quote.Counted(len(left), "table", "tables"), router.TableName(left[0])).
-				do("if those tables are still written to, or have yet to be renamed, keep that rule")
 		}
 	}
 }

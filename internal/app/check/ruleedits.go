@@ -15,6 +15,7 @@ import (
 	"outbox-relay/internal/kafka/recordsize"
 	"outbox-relay/internal/problem/checks"
 	"outbox-relay/internal/readback/outboxread"
+	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/relay/preflight"
 	"outbox-relay/router"
 )
@@ -28,7 +29,8 @@ import (
 const (
 	comparedRows    = 100              // for one group of tables
 	minComparedRows = 10               // for one table of a large group, in which only some of the tables are read
-	comparedBinlog  = time.Hour        // how far back the binlog is read if the tables are empty
+	comparedBinlog  = time.Hour        // how far back the binlog is read for a rule that matches no row of its tables
+	binlogPatience  = 10 * time.Second // for one group
 	compareTimeout  = 20 * time.Second // for all groups together, because a reload waits for the checks
 )
 
@@ -37,12 +39,18 @@ const (
 func checkRuleEdits(
 	ctx context.Context, cfg *config.Config, stored *checkpoint.Checkpoint, kafkaResponds bool,
 ) (items []preflight.Item) {
+	if stored == nil {
+		return nil
+	}
 	ctx, cancel := context.WithTimeout(ctx, compareTimeout)
 	defer cancel()
 
+	items = areaRules.items(slices.Concat(
+		removedTables(ctx, cfg, stored), shorterRetentions(cfg, rulehistory.Decode(stored.RuleHistory))))
+
 	edits, err := inspect.FindRuleEdits(ctx, cfg, stored)
 	if err != nil {
-		return []preflight.Item{areaRules.item(notCompared("", "edit", err))}
+		return append(items, areaRules.item(notCompared("", "edit", err)))
 	}
 
 	// The checks of Kafka report the errors of these lookups.
@@ -62,12 +70,12 @@ func checkRuleEdits(
 		c := editComparison{
 			before: edits.Before, after: edits.After, place: setup.KafkaOptions(cfg).PartitionOf, partitions: partitions,
 			now: time.Now(), namesTables: len(group.Tables) > 1, upgrade: edits.Upgrade, needsCodec: needsCodec,
-			halts: func(rule int) bool { return setup.PoisonOfRule(cfg, rule).Policy == config.PolicyHalt },
+			untried: slices.Clone(group.Edits),
+			halts:   func(rule int) bool { return setup.PoisonOfRule(cfg, rule).Policy == config.PolicyHalt },
 		}
 		err := compareRecentRows(ctx, &c, group.Tables)
-		// A reload waits for the checks, so only an upgrade is worth reading the binlog.
-		if err == nil && c.rows == 0 && edits.Upgrade && c.after.Binlog != nil {
-			err = compareDeletedRows(ctx, &c, group.Tables)
+		if err == nil && len(c.untried) > 0 && c.after.Binlog != nil {
+			err = compareBinlogRows(ctx, &c, group.Tables)
 		}
 		items = append(items, areaRules.items(c.results(group.Name, err))...)
 	}
@@ -95,25 +103,37 @@ func compareRecentRows(ctx context.Context, c *editComparison, tables []outboxre
 	return firstErr
 }
 
-// compareDeletedRows passes rows from the binlog to c, for tables whose rows are deleted as soon as they are published.
-func compareDeletedRows(ctx context.Context, c *editComparison, tables []outboxread.Table) error {
+// compareBinlogRows passes to c the rows from the binlog that match a rule which no row of the tables has matched. The
+// tables may keep no rows at all, or the rule may be for a rare event. Rows that were already compared match no such
+// rule, so none is counted twice.
+func compareBinlogRows(ctx context.Context, c *editComparison, tables []outboxread.Table) error {
+	ctx, cancel := context.WithTimeout(ctx, binlogPatience)
+	defer cancel()
+
+	wanted, enough := slices.Clone(c.untried), c.rows+comparedRows
 	errEnough := errors.New("enough rows")
 	visit := func(row *outboxread.Row) error {
 		name := c.after.TableOf(row)
 		if !slices.ContainsFunc(tables, func(t outboxread.Table) bool { return t.Name == name }) {
 			return nil
 		}
-		if err := c.add(ctx, row); err != nil || c.rows < comparedRows {
-			return err
+		if c.rows >= enough { // a busy rule must not end the search for the rows of a rare one
+			wanted = c.untried
 		}
-		return errEnough
+		if len(wanted) == 0 {
+			return errEnough
+		}
+		if !slices.ContainsFunc(wanted, c.appliesTo(row)) {
+			return nil
+		}
+		return c.add(ctx, row)
 	}
 
 	err := c.after.ReadBinlog(ctx, outboxread.Selection{Since: c.now.Add(-comparedBinlog)}, visit)
 	if errors.Is(err, outboxread.ErrPurged) { // the binlog is shorter than that
 		err = c.after.ReadBinlog(ctx, outboxread.Selection{}, visit)
 	}
-	if errors.Is(err, errEnough) {
+	if errors.Is(err, errEnough) || ctx.Err() != nil { // the results list the rules that remain untried
 		return nil
 	}
 	return err

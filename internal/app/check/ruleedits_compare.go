@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"time"
 
+	"outbox-relay/internal/app/inspect"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/checks"
 	"outbox-relay/internal/readback/outboxread"
@@ -62,18 +63,18 @@ var (
 	removesHeaders  = &editEffect{checks.Warning, "removes headers from %s", stepConsumers}
 	repeatsHeader   = &editEffect{checks.Warning, "repeats the name of a header in %s", stepRepeatedHeader}
 	changesEventID  = &editEffect{checks.Warning, "changes the id of the CloudEvent of %s", stepConsumers}
+	changesValue    = &editEffect{checks.Warning, "changes the value of %s", stepConsumers}
 	publishesRow    = &editEffect{checks.OK, "makes the relay publish %s", stepConsumers}
 	addsHeaders     = &editEffect{checks.OK, "adds headers to %s", stepConsumers}
 	changesHeader   = &editEffect{checks.OK, "changes a header of %s", stepConsumers}
 	reordersHeaders = &editEffect{checks.OK, "changes the order of the headers of %s", stepConsumers}
-	changesValue    = &editEffect{checks.OK, "changes the value of %s", stepConsumers}
 	changesTime     = &editEffect{checks.OK, "changes the timestamp of %s", stepConsumers}
 
 	// editEffects has the order of the report.
 	editEffects = []*editEffect{
 		haltsRelay, haltsAtHeaders, haltsAtSize, makesTooLarge,
 		makesPoison, ignoresRow, changesTopic, changesKey, movesPartition, mayMove, removesHeaders, repeatsHeader,
-		changesEventID, publishesRow, addsHeaders, changesHeader, reordersHeaders, changesValue, changesTime,
+		changesEventID, changesValue, publishesRow, addsHeaders, changesHeader, reordersHeaders, changesTime,
 	}
 )
 
@@ -91,6 +92,7 @@ type editComparison struct {
 	halts      func(rule int) bool
 	needsCodec func(*router.Record) bool
 
+	untried  []inspect.RuleEdit     // the edited rules that no compared row has matched
 	rows     int                    // the number of rows that were compared
 	marked   int                    // the number of rows that were left out because marking has changed them
 	row      string                 // the name of the current row, such as "row 7"
@@ -118,6 +120,7 @@ func (c *editComparison) add(ctx context.Context, row *outboxread.Row) error {
 	}
 
 	c.rows++
+	c.untried = slices.DeleteFunc(c.untried, c.appliesTo(row))
 	c.row = "row " + quote.Shell(clipped(row.ID))
 	if c.namesTables {
 		c.row += " of " + router.TableName{Schema: row.Table.Schema, Name: row.Table.Name}.String()
@@ -144,6 +147,16 @@ func (c *editComparison) add(ctx context.Context, row *outboxread.Row) error {
 		c.compareSize(edited)
 	}
 	return nil
+}
+
+// appliesTo returns a function that reports whether a row matches an edited rule in its earlier or its present form.
+func (c *editComparison) appliesTo(row *outboxread.Row) func(inspect.RuleEdit) bool {
+	matches := func(rules *outboxread.Reader, index int) bool {
+		var rec router.Record
+		outcome, _ := rules.Route(row, c.now.UnixMicro(), &rec)
+		return (outcome == router.Routed || outcome == router.Rejected) && int(rec.Rule) == index
+	}
+	return func(e inspect.RuleEdit) bool { return matches(c.before, e.Before) || matches(c.after, e.After) }
 }
 
 // describePoison says why a row is poison, with the column and the cause if there are any.
@@ -295,6 +308,12 @@ func (c *editComparison) results(table string, err error) (results []checks.Resu
 		results = append(results, notCompared(table, change, errOnlyMarkedRows))
 	case c.rows == 0:
 		results = append(results, notCompared(table, change, errNoRowsToCompare))
+	case len(c.untried) > 0:
+		rules := quote.Join(c.untried, " or ", shownRule)
+		results = append(results, notCompared(table, change, errors.New("no row was found that matches "+rules)))
+	case len(results) == 0 && !c.upgrade:
+		what := "the edit changes no record of " + quote.Count(c.rows, "recent row")
+		results = append(results, checks.New(checks.OK, editCheck, table, what, stepDryRun))
 	}
 	return results
 }
@@ -317,6 +336,14 @@ func shownBytes(b []byte) string {
 		return "null"
 	}
 	return strconv.Quote(clipped(b))
+}
+
+// shownRule counts the rules from 1, and does not print a key path, because an entry of sources may have its own rules.
+func shownRule(e inspect.RuleEdit) string {
+	if e.After < 0 {
+		return fmt.Sprintf("the former rule %d", e.Before+1)
+	}
+	return fmt.Sprintf("rule %d", e.After+1)
 }
 
 func shownNames(headers []router.Header) string {

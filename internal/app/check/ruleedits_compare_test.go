@@ -172,6 +172,7 @@ func TestRarerEditsOfARuleAreDescribed(t *testing.T) {
 	null, byTenant := tenant(event.Cell{State: event.CellNull}), settings{"partition_key": "{tenant}"}
 	onlyOther := settings{"when": settings{"tenant": []string{"other"}}, "otherwise": "ignore"}
 	unmatched := settings{"when": onlyOther["when"]}
+	harmless := []string{"ok: the edit changes no record of 1 recent row"}
 
 	for name, c := range map[string]struct {
 		before, after settings
@@ -192,11 +193,13 @@ func TestRarerEditsOfARuleAreDescribed(t *testing.T) {
 				c.place = kafka.Options{Partitioner: "crc32"}.PartitionOf
 			},
 		},
-		"a topic with one partition": {after: byTenant, adjust: partitions(1)},
+		"a topic with one partition": {after: byTenant, adjust: partitions(1), want: harmless},
 		"a topic that does not exist": {
 			after: byTenant, adjust: partitions(0), want: []string{`the key "1", and would be placed by the key "acme"`},
 		},
-		"the same key in a topic that does not exist": {after: settings{"key": "{id}"}, adjust: partitions(0)},
+		"the same key in a topic that does not exist": {
+			after: settings{"key": "{id}"}, adjust: partitions(0), want: harmless,
+		},
 		"a null key": {
 			after: settings{"key": "{tenant}", "null_key": "allow"}, adjust: null,
 			want: []string{`"1" would become null`, "warning: the edit may move"},
@@ -231,10 +234,11 @@ func TestRarerEditsOfARuleAreDescribed(t *testing.T) {
 		},
 		"records with the commit time": {
 			before: settings{"preset": "cloudevents"}, after: settings{"preset": "cloudevents", "key": "{id}"},
+			want: harmless,
 		},
 		"an ignored row is published":  {before: onlyOther, want: []string{"ok: the edit makes the relay publish"}},
-		"an ignored row stays ignored": {before: onlyOther, after: onlyOther},
-		"a poison row stays poison":    {before: unmatched, after: unmatched},
+		"an ignored row stays ignored": {before: onlyOther, after: onlyOther, want: harmless},
+		"a poison row stays poison":    {before: unmatched, after: unmatched, want: harmless},
 		"a poison row is ignored":      {before: unmatched, after: onlyOther, want: []string{"makes the relay ignore"}},
 		"a value does not fit its schema": {
 			adjust: encoder(&router.Poison{Detail: "no fit"}), want: []string{"into poison rows; for row 1, no fit"},

@@ -29,7 +29,7 @@ func TestAnEditIsTriedOnTheNewestRows(t *testing.T) {
 			digits + " a, " + digits + " b, " + digits + " c", // the ids 1 to 216
 		"INSERT INTO edits.t2 SELECT * FROM edits.t1 WHERE id = 1",
 		"CREATE USER editor IDENTIFIED BY 'secret'", "GRANT REFERENCES ON edits.* TO editor",
-		"GRANT REPLICATION CLIENT ON *.* TO editor", "GRANT SELECT ON edits.empty TO editor",
+		"GRANT REPLICATION CLIENT, REPLICATION SLAVE ON *.* TO editor", "GRANT SELECT ON edits.empty TO editor",
 		"GRANT SELECT ON edits.t1 TO editor", "GRANT SELECT ON edits.t2 TO editor",
 	} {
 		sandbox.Require(t, m.Exec(t.Context(), statement))

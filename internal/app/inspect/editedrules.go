@@ -2,8 +2,10 @@ package inspect
 
 import (
 	"context"
+	"maps"
 	"slices"
 
+	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
 	"outbox-relay/internal/app/setup"
@@ -27,9 +29,14 @@ type RuleEdits struct {
 type EditedTables struct {
 	Name   string // the table or pattern of their first rule
 	Tables []outboxread.Table
+	Edits  []RuleEdit
 
 	rules []string // the tables and patterns of their earlier and present rules
 }
+
+// RuleEdit is a rule that was edited, added, removed or moved among the rules of its table. Before and After are its
+// indexes in the earlier and the present configuration, or -1.
+type RuleEdit struct{ Before, After int }
 
 // FindRuleEdits compares the rules of cfg with those in a checkpoint, which may be nil. It connects to MySQL only if
 // they differ. A table whose rules were added or removed does not count as edited.
@@ -78,10 +85,65 @@ func groupEditedTables(earlier, cfg *config.Config, tables []outboxread.Table, f
 		at := slices.IndexFunc(groups, func(g EditedTables) bool { return slices.Equal(g.rules, rules) })
 		if at < 0 {
 			at, groups = len(groups), append(groups, EditedTables{Name: rules[0], rules: rules})
+			groups[at].Edits = editsOf(earlier, cfg, router.TableName(t.Name), foldCase)
 		}
 		groups[at].Tables = append(groups[at].Tables, t)
 	}
 	return groups
+}
+
+// editsOf returns the differences between the earlier and the present rules of a table.
+func editsOf(earlier, cfg *config.Config, table router.TableName, foldCase bool) (edits []RuleEdit) {
+	before, after := rulesByIndex(earlier, table, foldCase), rulesByIndex(cfg, table, foldCase)
+	was, is := slices.Sorted(maps.Keys(before)), slices.Sorted(maps.Keys(after))
+	if len(was) == len(is) { // the rules were edited or reordered, so compare them by their places
+		for i := range is {
+			if before[was[i]] != after[is[i]] {
+				edits = append(edits, RuleEdit{was[i], is[i]})
+			}
+		}
+		return edits
+	}
+
+	for _, i := range was {
+		if !slices.Contains(slices.Collect(maps.Values(after)), before[i]) {
+			edits = append(edits, RuleEdit{i, -1})
+		}
+	}
+	for _, i := range is {
+		if !slices.Contains(slices.Collect(maps.Values(before)), after[i]) {
+			edits = append(edits, RuleEdit{-1, i})
+		}
+	}
+	return edits
+}
+
+// rulesByIndex returns the recordSettings of a table's rules, by their indexes in cfg.Tables.
+func rulesByIndex(cfg *config.Config, table router.TableName, foldCase bool) map[int]string {
+	rules := map[int]string{}
+	for i, t := range cfg.Tables {
+		if (router.TableName{Schema: t.Table.Schema, Name: t.Table.Table}).Covers(table, foldCase) {
+			rules[i] = string(recordSettings(cfg.Tables[i : i+1])[0].Settings)
+		}
+	}
+	return rules
+}
+
+// TablesWithoutRule returns the existing tables that match a name or a pattern, and that no rule of cfg covers.
+func TablesWithoutRule(
+	ctx context.Context, cfg *config.Config, name router.TableName,
+) ([]binlog.TableName, error) {
+	rows, err := connectedReader(ctx, cfg)
+	if err != nil {
+		return nil, err
+	}
+	defer rows.Conn.Close()
+
+	foldCase := rows.FoldCase || cfg.Source.IgnoreTableCase
+	found, err := (*binlog.Conn)(rows.Conn).MatchingTables(ctx, setup.ReadTimeout, binlog.TableName(name), foldCase)
+	return slices.DeleteFunc(found, func(t binlog.TableName) bool {
+		return len(setup.RulesCovering(cfg, router.TableName(t), foldCase)) > 0
+	}), err
 }
 
 // recordSettings returns rules in their stored form, without the settings that cannot change a record.

@@ -25,7 +25,7 @@ const (
 // RuleHistory returns relay.Options.RuleHistory.
 func RuleHistory(cfg *config.Config) *rulehistory.Options {
 	return &rulehistory.Options{
-		Rules: setup.StoredRules(cfg), Polls: cfg.Source.Polls(), Audited: audit.Through,
+		Rules: setup.StoredRules(cfg), Polls: cfg.Source.Polls(), Audited: audit.Through, Retentions: Retentions(cfg),
 		Snapshots: func(table string, firstStart bool) bool {
 			return !cfg.Source.Polls() && slices.ContainsFunc(cfg.Tables, func(t config.Table) bool {
 				if firstStart {
@@ -44,6 +44,17 @@ func RuleHistory(cfg *config.Config) *rulehistory.Options {
 			return unreadRenames(ctx, cfg, start, watched, nil)
 		},
 	}
+}
+
+// Retentions returns the retention of each table or pattern whose rows the relay deletes.
+func Retentions(cfg *config.Config) (all []rulehistory.Retention) {
+	for _, t := range cfg.Tables {
+		r := rulehistory.Retention{Table: setup.NameOf(t.Table), Millis: t.AfterPublish.Retention.Milliseconds()}
+		if (r.Millis > 0 || t.AfterPublish.Action == config.ActionDelete) && !slices.Contains(all, r) {
+			all = append(all, r)
+		}
+	}
+	return all
 }
 
 // contentsOf implements rulehistory.Options.Contents.

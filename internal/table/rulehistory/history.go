@@ -15,6 +15,7 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/support/quote"
 	"outbox-relay/router"
 )
 
@@ -35,7 +36,18 @@ type History struct {
 	Skips   []Skip   `json:"skips,omitempty"`
 	Permits []Permit `json:"permits,omitempty"`
 	Renames Renames  `json:"renames,omitzero"`
+	// Retentions are those that the relay last ran with, so that check can warn of a shorter one. They are not part of a
+	// Rule, because they change no record.
+	Retentions []Retention `json:"retentions,omitempty"`
 }
+
+// Retention is how long the cleanup keeps the published rows of a table or pattern.
+type Retention struct {
+	Table  string `json:"table"`
+	Millis int64  `json:"millis"`
+}
+
+func (r Retention) String() string { return quote.Duration(time.Duration(r.Millis) * time.Millisecond) }
 
 // Period is a rule period: a stretch of the binlog, or of time in poll mode, during which the rules did not change.
 type Period struct {

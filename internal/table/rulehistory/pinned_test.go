@@ -28,8 +28,9 @@ func TestPinnedHistory(t *testing.T) {
 		"fold_case":true,"gtid":"s50","micros":51,"replaced":true,"polled":true,"read":"","resume":"","layout":52,
 		"written":true,"dismissed":true,"passed":"","unread":"","caught_up":true,"followed":true}],
 		"columns":[{"table":"s53","from":"s54","to":"s55"}],"vacated":[{"Schema":"s56","Name":"s57"}]},
-		"rules":[{"table":"s58","settings":59}],"periods":[{"rules":[60],"end":{"position":"",
-		"begun":[{"gtid":"s61","rows":62,"commit_micros":63}],"passed":64,"at":65}}]}`)
+		"retentions":[{"table":"s58","millis":59}],
+		"rules":[{"table":"s60","settings":61}],"periods":[{"rules":[62],"end":{"position":"",
+		"begun":[{"gtid":"s63","rows":64,"commit_micros":65}],"passed":66,"at":67}}]}`)
 	pinned.JSON(t, []any{storedHistory{}, storedPeriod{}, Rule{}, Boundary{}, Start{}, Content{}, Skip{}}, `
 		[{"rules":null,"periods":null},{"rules":null},{"table":"","settings":null},{"at":0},{"at":0},{},{"at":0}]`)
 	pinned.JSON(t, []any{Permit{}, Renames{}, TableRename{}, ColumnRename{}}, `

@@ -40,6 +40,8 @@ const (
 type Options struct {
 	Rules Rules // the configured rules
 	Polls bool  // the relay runs in poll mode, so boundaries have only times, and the history gets no skips
+	// Retentions has an entry for each table or pattern whose rows the relay deletes.
+	Retentions []Retention
 	// Snapshots reports whether a snapshot publishes all existing rows of a table or pattern when it gets its rules.
 	// firstStart is set if the relay has no stored checkpoint yet.
 	Snapshots func(table string, firstStart bool) bool
@@ -117,6 +119,7 @@ func (o *Options) Continue(ctx context.Context, c *checkpoint.Checkpoint, now ti
 
 	// Remember the patterns that lost their rule while their tables were being renamed; see vacated_patterns.go.
 	h.Renames.Vacated = o.vacatedPatterns(ctx, c, h.Renames)
+	h.Retentions = o.Retentions
 	h.dropOldPeriods(o.Audited(c.Audit))
 	if !o.Polls { // a poller marks a skipped row as failed, so the table itself records the skip
 		h.addSkips(c, here.At)

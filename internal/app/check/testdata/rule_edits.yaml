@@ -35,10 +35,13 @@ edits:
   - name: a wrapped value
     edit: {value: "[{payload}]"}
     want:
-      - 'ok: the edit changes the value of 12 of 12 recent rows; for row 1, a value of 7 bytes would become a value of 9 bytes'
+      - 'warning: the edit changes the value of 12 of 12 recent rows; for row 1, a value of 7 bytes would become a value of 9 bytes'
   - name: the defaults spelled out
     edit: {topic: "outbox.event.{aggregate_type}", key: "{aggregate_id}", value: "{payload}"}
+    want: ['ok: the edit changes no record of 12 recent rows']
   - name: filters that change nothing
     edit: {topic: "outbox.event.{aggregate_type|topic|lower}"}
+    want: ['ok: the edit changes no record of 12 recent rows']
   - name: a condition that every row meets
     edit: {when: {event_type: [Placed, Paid]}}
+    want: ['ok: the edit changes no record of 12 recent rows']
