@@ -52,6 +52,13 @@ func (s *stream) changes(words string) *stream {
 			s.tableMap(tableO, "o").event(event.TypeDeleteRows, rowsHead(tableO, event.RowsStatementEnd), row)
 		case "UPDATE":
 			s.tableMap(tableO, "o").event(event.TypeUpdateRows, rowsHead(tableO, event.RowsStatementEnd), []byte{7}, row, row)
+		case "LOCKED": // as when a trigger might have written to f
+			s.tableMap(tableO, "o").tableMap(tableF, "f").insert(tableO, 1, "a", "p")
+		case "TRIGGERED":
+			s.tableMap(tableO, "o").tableMap(tableF, "f").event(event.TypeWriteRows, rowsHead(tableO, 0), row).
+				insert(tableF, 1, "a", "p")
+		case "FRAGMENT":
+			s.tableMap(tableF, "f").event(event.TypePartialRowData, make([]byte, 100))
 		case "STATEMENT":
 			s.query("UPDATE f SET v = 1")
 		case "SAVEPOINT":
@@ -91,6 +98,8 @@ func TestATransactionIsAloneIfItChangesOnlyOutboxTables(t *testing.T) {
 		"o": true, "o o": true, "o DELETE": true, "o UPDATE": true, "SAVEPOINT o": true, "SPOOLED": true,
 		"o second": true, "sibling_1 o": true, "o checkpoints": true,
 		"f o": false, "o f": false, "f o DELETE": false, "f o sibling_1": false, "SPOOLED f": false, "f SPOOLED": false,
+		"LOCKED": true, "LOCKED DELETE": true, "LOCKED f": false, "f LOCKED": false, "TRIGGERED": false,
+		"FRAGMENT o":  false,
 		"STATEMENT o": false, "o STATEMENT": false,
 	} {
 		for form, write := range forms {

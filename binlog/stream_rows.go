@@ -13,7 +13,8 @@ import (
 )
 
 // handleTableMap records which table an id stands for in the row events of the current statement. The server logs a
-// TABLE_MAP for every table that a statement writes, so an unwatched table must be cheap: only its name is parsed.
+// TABLE_MAP for every table that a statement locks for writing, so an unwatched table must be cheap: only its name is
+// parsed. The table may get no rows, for example if a trigger writes to it only under a condition.
 func (r *Reader) handleTableMap(ev *wire.Event) error {
 	if err := r.requireTx(ev.Type); err != nil {
 		return err
@@ -51,7 +52,7 @@ func (r *Reader) handleTableMap(ev *wire.Event) error {
 		}
 		if found == nil {
 			m.retired = r.retired(schema, table)
-			r.current.changedNonOutbox = r.current.changedNonOutbox || !r.isOtherOutbox(schema, table)
+			m.nonOutbox = r.current.changedNonOutbox || !r.isOtherOutbox(schema, table)
 		} else if r.catchUps != nil && r.readBefore(found.name) {
 			// An earlier Reader has published these rows; see CatchUp.
 			found = nil
@@ -110,10 +111,12 @@ func (r *Reader) handleRows(ev *wire.Event) error {
 	}
 
 	// Without its table map, nothing shows that the event has no outbox rows, so it cannot be skipped.
-	table, known := r.current.table(id)
+	m, known := r.current.mapOf(id)
 	if !known && id != event.DummyTableID {
 		return r.unexpectedEvent("%s for table id %d without a table map", ev.Type, id)
 	}
+	r.current.changedNonOutbox = r.current.changedNonOutbox || m.nonOutbox
+	table := m.table
 	if r.isScanner && table != nil { // a scanner keeps no rows
 		r.inserted = r.inserted || ev.Inserts()
 		table = nil
@@ -156,6 +159,7 @@ func (r *Reader) handleFragment(ev *wire.Event) error {
 	if len(g.maps) > 0 && len(g.variants) == 0 && !slices.ContainsFunc(g.maps, watched) {
 		for _, m := range g.maps {
 			r.noteRetired(m.id)
+			g.changedNonOutbox = g.changedNonOutbox || m.nonOutbox
 		}
 		return nil
 	}

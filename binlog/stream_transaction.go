@@ -34,6 +34,8 @@ type tableMap struct {
 	id      uint64
 	table   *event.Table
 	retired *RetiredTable // may be nil
+	// nonOutbox is set if a row event of this table must set currentTx.changedNonOutbox.
+	nonOutbox bool
 }
 
 // begin starts a transaction. It drops what a broken connection left of the previous one, which the server sends again
@@ -68,14 +70,14 @@ func (g *currentTx) drop() {
 // endStatement forgets the table maps, which are valid for one statement.
 func (g *currentTx) endStatement() { g.maps, g.variants = g.maps[:0], g.variants[:0] }
 
-// table returns the table of a row event, which is nil if it is unwatched. It returns false if no table map has the id.
-func (g *currentTx) table(id uint64) (*event.Table, bool) {
+// mapOf returns the table map of a row event. It returns false if no table map has the id.
+func (g *currentTx) mapOf(id uint64) (tableMap, bool) {
 	for i := len(g.maps) - 1; i >= 0; i-- {
 		if g.maps[i].id == id {
-			return g.maps[i].table, true
+			return g.maps[i], true
 		}
 	}
-	return nil, false
+	return tableMap{}, false
 }
 
 // pendingResult collects the transactions that the Reader has read and Next has not yet returned.
