@@ -36,7 +36,7 @@ func (c *conn) setUpSession(ctx context.Context) error {
 		if _, err := c.ExecContext(ctx, statement); err != nil {
 			c.close()
 			if refusal, ok := errors.AsType[*mysql.MySQLError](err); ok {
-				return mysqlconn.ServerError(err, refusal.Number, refusal.Message)
+				return mysqlconn.ServerError(err, refusal.Number, string(refusal.SQLState[:]), refusal.Message)
 			}
 			return err
 		}
@@ -111,7 +111,7 @@ func open(ctx context.Context, cfg *mysql.Config) (*conn, error) {
 	if err != nil {
 		db.Close()
 		if refusal, ok := errors.AsType[*mysql.MySQLError](err); ok {
-			return nil, mysqlconn.ServerError(err, refusal.Number, refusal.Message)
+			return nil, mysqlconn.ServerError(err, refusal.Number, string(refusal.SQLState[:]), refusal.Message)
 		}
 		if errors.Is(err, mysql.ErrCleartextPassword) {
 			return nil, fmt.Errorf("%w: %w", mysqlconn.ErrClearText, err)

@@ -75,7 +75,7 @@ func (s *Store) failed(ctx context.Context, op string, err error) error {
 	if !errors.As(err, &e) {
 		e = &checkpoint.Error{Err: s.explain(err)}
 		e.Hint, e.Passing = s.classify(err)
-		e.Denied = code(err) == codeLoginDenied
+		e.Denied = code(err) == codeLoginDenied || mysqlconn.AccessDenied(err)
 		if code(err) == codeDatabaseDenied || code(err) == codeTableDenied {
 			e.Advise(s.grantSteps()...).Denied = true
 		}
@@ -113,7 +113,8 @@ func (s *Store) classify(err error) (hint string, transient bool) {
 	case codeNoColumn:
 		return "the table belongs to another program: set checkpoint.table to another name", false
 	}
-	return s.loginHint(err), true // empty for a lock wait, a shutdown, a killed query or a full disk
+	// The hint is empty for a lock wait, a shutdown, a killed query or a full disk.
+	return s.loginHint(err), !mysqlconn.AccessDenied(err)
 }
 
 // loginHint returns the cause and the remedy of a failed login for which the store has no message of its own, such as

@@ -38,6 +38,16 @@ const (
 // Refused reports whether err is a response of the server, rather than a failure to get one.
 func Refused(err error) bool { return errors.As(err, new(*mysql.MyError)) }
 
+// stateAccessDenied is the SQLSTATE "invalid authorization specification".
+const stateAccessDenied = "28000"
+
+// AccessDenied reports whether the server has rejected the account or its credentials. Servers and proxies have several
+// codes for that, which share one SQLSTATE.
+func AccessDenied(err error) bool {
+	e, ok := errors.AsType[*mysql.MyError](err)
+	return ok && (e.Code == CodeAccessDenied || e.State == stateAccessDenied)
+}
+
 // Broken reports whether a statement failed because the connection could not be read or written.
 func Broken(err error) bool { return errors.Is(err, mysql.ErrBadConn) }
 
@@ -52,7 +62,7 @@ func ConcurrentDDL(err error) bool {
 // ServerUnfit reports whether the server refused a login or a statement because of its own state, whatever the table:
 // it is full, read-only or shutting down.
 func ServerUnfit(err error) bool {
-	return HasCode(err, CodeAccessDenied, CodeShutdown, mysql.ER_CON_COUNT_ERROR, mysql.ER_TOO_MANY_USER_CONNECTIONS,
+	return AccessDenied(err) || HasCode(err, CodeShutdown, mysql.ER_CON_COUNT_ERROR, mysql.ER_TOO_MANY_USER_CONNECTIONS,
 		mysql.ER_USER_LIMIT_REACHED, mysql.ER_OPTION_PREVENTS_STATEMENT, mysql.ER_READ_ONLY_MODE, mysql.ER_DISK_FULL)
 }
 

@@ -174,6 +174,9 @@ func (e *ConnectError) refusal(my *mysql.MyError) (what, remedy string) {
 		}
 		return refuses + message,
 			"check source.user and " + cmp.Or(e.passwordKey, "source.password") + ", and " + e.requirements()
+	case mysql.ER_ACCESS_DENIED_NO_PASSWORD_ERROR: // MariaDB responds so for some unknown users too
+		return refuses + message, "check source.user, because the account may not exist, " +
+			"or may accept logins only through the Unix socket; the relay needs an account with a password"
 	case codePluginNotLoaded: // 8.4 turns mysql_native_password off, and can respond so for an unknown user too
 		return refuses + message, "check source.user, because the account may not exist; " +
 			"if it does exist, move it to the default plugin with"
@@ -199,6 +202,10 @@ func (e *ConnectError) refusal(my *mysql.MyError) (what, remedy string) {
 	case mysql.ER_CON_COUNT_ERROR:
 		return "has too many connections (max_connections)", "close some connections or raise the limit"
 	}
+	if AccessDenied(my) {
+		return fmt.Sprintf("%serror %d: %s", refuses, my.Code, message),
+			"check source.user and " + cmp.Or(e.passwordKey, "source.password")
+	}
 	return fmt.Sprintf("refuses the connection: error %d: %s", my.Code, message), "see the server's error log"
 }
 
@@ -221,11 +228,11 @@ func (e *ConnectError) Lasting() bool {
 	switch {
 	case Refused(e.Err):
 		switch e.code() {
-		case mysql.ER_ACCESS_DENIED_ERROR, codeAccountLocked, codePasswordExpired, codeTLSRequired, codeHostNotAllowed,
-			codePluginNotLoaded, codeAccountBlocked:
+		case codeAccountLocked, codePasswordExpired, codeTLSRequired, codeHostNotAllowed, codePluginNotLoaded,
+			codeAccountBlocked:
 			return true
 		}
-		return false
+		return AccessDenied(e.Err)
 	case errors.As(e.Err, &dns):
 		return dns.IsNotFound
 	case errors.Is(e.Err, errVTGate):
@@ -265,8 +272,8 @@ func (e *ConnectError) inHandshake() bool {
 
 // ServerError converts another driver's error for a login into the error that go-mysql would have returned. The result
 // keeps the message of err, and still matches it.
-func ServerError(err error, code uint16, message string) error {
-	return explained{reason: err, cause: mysql.NewError(code, message)}
+func ServerError(err error, code uint16, state, message string) error {
+	return explained{reason: err, cause: &mysql.MyError{Code: code, State: state, Message: message}}
 }
 
 // isClearText matches the error's text, because go-mysql does not wrap read errors.

@@ -50,3 +50,22 @@ func TestABlockedHostGetsTheStatementOfEachServer(t *testing.T) {
 		}
 	}
 }
+
+func TestEveryLoginErrorWithSQLState28000IsPermanent(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		code          uint16
+		state, advice string
+		permanent     bool
+	}{
+		"an account for the socket": {1698, "28000", "Unix socket", true},
+		"a proxy's own code":        {9002, "28000", "check source.user and source.password", true},
+		"too many connections":      {1040, "08004", "raise the limit", false},
+		"an unknown error":          {9001, "HY000", "error log", false},
+	} {
+		e := &ConnectError{Err: &mysql.MyError{Code: c.code, State: c.state, Message: "refused"}}
+		if e.Lasting() != c.permanent || e.needsBackoff() != c.permanent || !strings.Contains(e.Error(), c.advice) {
+			t.Errorf("%s: permanent %t, backs off %t: %v", name, e.Lasting(), e.needsBackoff(), e)
+		}
+	}
+}
