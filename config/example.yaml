@@ -254,6 +254,7 @@ kafka:
 #   password_file: /run/secrets/outbox-relay-registry   # or password or password_command
 #   auth: basic                      # or bearer, which sends the password as a token and needs no user
 #   token_url: https://login.example.com/token   # for bearer; with token_ca, scopes and token_parameters as for Kafka
+#   extensions: {logicalCluster: lsrc-abc123, identityPoolId: pool-abc}   # for bearer on Confluent Cloud
 #   tls: {mode: verify-identity}     # ca, cert and key are as under source
 
 # See docs/reference/checkpoints.md.

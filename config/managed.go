@@ -31,7 +31,7 @@ type OAuth struct {
 	Scopes  []string `yaml:"scopes,omitempty"`
 	// TokenParameters are further fields of the token request, such as audience.
 	TokenParameters map[string]string `yaml:"token_parameters,omitempty"`
-	// Extensions are sent to the broker with the token.
+	// Extensions are sent to the broker or the Schema Registry with the token.
 	Extensions map[string]string `yaml:"extensions,omitempty"`
 }
 

@@ -1,7 +1,9 @@
 package config
 
 import (
+	"maps"
 	"net/url"
+	"slices"
 	"strconv"
 )
 
@@ -21,6 +23,20 @@ type SchemaRegistry struct {
 	OAuth    OAuth  `yaml:",inline"`
 	// TLS applies to an https URL. An empty mode means verify-identity.
 	TLS TLS `yaml:"tls"`
+}
+
+// registryHeaders maps the names of extensions to the HTTP headers in which Confluent Cloud's registry expects them.
+var registryHeaders = map[string]string{
+	"logicalCluster": "target-sr-cluster", "identityPoolId": "Confluent-Identity-Pool-Id",
+}
+
+// Headers returns the HTTP headers that carry OAuth.Extensions.
+func (r *SchemaRegistry) Headers() map[string]string {
+	headers := map[string]string{}
+	for name, value := range r.OAuth.Extensions {
+		headers[registryHeaders[name]] = value
+	}
+	return headers
 }
 
 // ValueSchema says how a rule's values are framed for a Schema Registry.
@@ -73,10 +89,15 @@ func (c *collector) schemaRegistry(cfg *Config) {
 
 func (c *collector) registryLogin(r *SchemaRegistry) {
 	const path = "schema_registry"
-	c.check(len(r.OAuth.Extensions) == 0, path+".extensions", "drop it", "is only for Kafka")
+	for _, name := range slices.Sorted(maps.Keys(r.OAuth.Extensions)) {
+		c.check(registryHeaders[name] != "" && extensionValue.MatchString(r.OAuth.Extensions[name]),
+			path+".extensions."+shownKey(name), "use logicalCluster or identityPoolId, and a value of printable ASCII",
+			"is not a valid extension for a Schema Registry")
+	}
 	c.tokenEndpoint(path, r.User, &r.OAuth)
 	if r.Auth != "bearer" {
 		c.check(r.OAuth.TokenURL == "", path+".token_url", "set auth: bearer", "has no effect")
+		c.check(len(r.OAuth.Extensions) == 0, path+".extensions", "set auth: bearer", "has no effect")
 		c.check(r.User != "" || r.Password.Empty(), path+".user", "basic authentication needs a user", "missing")
 		return
 	}

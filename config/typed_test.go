@@ -122,6 +122,10 @@ func TestMistakesAreExplained(t *testing.T) {
 		{withKafka(oauth + "token_url: 'https://a:hunter2@b'}"), "is not a valid URL"},
 		{withKafka(oauth + "scopes: a}"), "token_url: missing"},
 		{withKafka(oauth + "extensions: {auth: a}}"), "not a valid SASL extension"},
+		{"schema_registry: {url: 'https://r', extensions: {logicalCluster: a}}", "set auth: bearer"},
+		{"schema_registry: {url: 'https://r', auth: bearer, password: x, extensions: {pool: a}}", "use logicalCluster or"},
+		{`schema_registry: {url: 'https://r', auth: bearer, password: x, extensions: {logicalCluster: "a\nb"}}`,
+			"printable ASCII"},
 		{withKafka("tls: {keystore: a.p12, keystore_password: hunter2}"), "is disabled but certificates are given"},
 		{withSource("tls: {cert: a.p12}"), "name a key store as keystore"},
 	} {

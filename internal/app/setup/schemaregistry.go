@@ -29,6 +29,7 @@ func RegistryClient(cfg *config.Config) *schemaregistry.Client {
 	r.TLS.Mode = cmp.Or(r.TLS.Mode, config.TLSVerifyIdentity)
 	c := &schemaregistry.Client{
 		URL: r.URL, User: r.User, Password: r.Password.Read, Bearer: r.Auth == "bearer", TLS: observedTLS(r.TLS, r.URL),
+		Headers: r.Headers(),
 	}
 	if r.OAuth.TokenURL != "" {
 		s := config.SASL{User: r.User, Password: r.Password, OAuth: r.OAuth}

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -46,5 +48,34 @@ func TestTheRegistryTakesBearerTokens(t *testing.T) {
 		if (err == nil) != accepted || strings.Contains(fmt.Sprint(err), "hunter2") {
 			t.Errorf("%s: %v", settings, err)
 		}
+	}
+}
+
+func TestTheRegistryGetsConfluentCloudsClusterAndIdentityPool(t *testing.T) {
+	t.Parallel()
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Header.Get("target-sr-cluster") != "lsrc-1" || r.Header.Get("Confluent-Identity-Pool-Id") != "pool-2" {
+			w.WriteHeader(http.StatusUnauthorized)
+		}
+		fmt.Fprint(w, `["AVRO"]`)
+	}))
+	defer server.Close()
+
+	path := filepath.Join(t.TempDir(), "relay.yaml")
+	err := os.WriteFile(path, fmt.Appendf(nil, `
+source: {address: "db:3306", user: u}
+kafka: {brokers: "k:9092"}
+tables: [{table: a.b}]
+schema_registry: {url: %q, auth: bearer, password: t, extensions: {logicalCluster: lsrc-1, identityPoolId: pool-2}}
+`, server.URL), 0o600)
+	if err != nil {
+		t.Fatal(err)
+	}
+	cfg, err := config.Load(config.Options{File: path})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := RegistryClient(cfg).Ping(t.Context()); err != nil {
+		t.Error(err)
 	}
 }

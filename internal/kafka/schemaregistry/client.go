@@ -31,6 +31,7 @@ type Client struct {
 	User     string // empty without authentication
 	Password func(context.Context) (string, error)
 	TLS      func(host string) (*tls.Config, error) // needed for https
+	Headers  map[string]string                      // sent with each request
 
 	Bearer    bool   // Password returns a token, and User is not sent
 	OnRefused func() // called when the registry rejects the credentials; may be nil
@@ -222,6 +223,9 @@ func (c *Client) send(ctx context.Context, path string) (*http.Response, error) 
 		return nil, err
 	}
 	req.Header.Set("Accept", "application/vnd.schemaregistry.v1+json, application/json")
+	for name, value := range c.Headers {
+		req.Header.Set(name, value)
+	}
 	if c.Bearer {
 		token, err := c.Password(ctx)
 		if err != nil {
