@@ -39,8 +39,8 @@ type Secret struct {
 
 // Read returns the secret. It is meant to be called at each connect, so that a
 // rotated password is picked up. It blocks while the command runs, at most
-// until ctx ends or 10 s have passed. It may be called concurrently. Its errors
-// hold nothing that the file or the command gave.
+// until ctx ends or 10 s have passed. Concurrent calls share one run of the
+// command. Its errors hold nothing that the file or the command gave.
 func (s Secret) Read(ctx context.Context) (string, error) {
 	var out []byte
 	var err error
@@ -48,7 +48,7 @@ func (s Secret) Read(ctx context.Context) (string, error) {
 	case s.File != "":
 		out, err = readSecretFile(s.File)
 	case len(s.Command) > 0:
-		out, err = runSecretCommand(ctx, s.Command)
+		out, err = secretCommands.run(ctx, s.Command)
 	default:
 		return blankLines.ReplaceAllString(s.Value, ""), nil
 	}
