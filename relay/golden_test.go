@@ -130,7 +130,7 @@ func outageSamples(s *golden.Section) {
 	s.Sample("Paused", func(tr *golden.Trouble) { tr.Do = pause })
 	s.Sample("Paused for most of the binlog retention", func(tr *golden.Trouble) {
 		tr.Do, tr.Lasts = pause, 40*time.Minute
-		tr.Options.Distance = func(context.Context, binlog.Login, string, uint64) (binlog.Kept, error) {
+		tr.Options.Distance = func(context.Context, binlog.Login, binlog.Place) (binlog.Kept, error) {
 			return binlog.Kept{Retention: time.Hour}, nil
 		}
 	})

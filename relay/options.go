@@ -52,8 +52,9 @@ type Options struct {
 	OpenSink     func(hooks SinkHooks, reg prometheus.Registerer) (Sink, error)
 	// PoisonPolicy returns the policy of the rule with that index, or of router.NoRule. If nil, every poison row halts.
 	PoisonPolicy func(rule int) PoisonPolicy
-	// Distance reports the binlog retention headroom at the given coordinates. If nil, it is not monitored.
-	Distance func(ctx context.Context, server binlog.Login, file string, pos uint64) (binlog.Kept, error)
+	// Distance reports the binlog retention headroom of a place on server. If the reader has not tried any server,
+	// server has no address, and Distance must find the place's server itself. If nil, the headroom is not monitored.
+	Distance func(ctx context.Context, server binlog.Login, at binlog.Place) (binlog.Kept, error)
 
 	SaveInterval  time.Duration
 	Heartbeat     time.Duration // of the source; after three without contact the relay is not ready

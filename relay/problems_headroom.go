@@ -21,7 +21,7 @@ import (
 // MySQL purges old binlogs whether or not the relay has read them. If it purges the binlog at the checkpoint's
 // position, a restart cannot read the rows after the checkpoint. This file warns before that happens. The "headroom" is
 // the margin that remains. Options.Distance queries it for a binlog file and offset, and returns a binlog.Kept:
-//   - Before: how many bytes of binlog the source keeps before the position.
+//   - Before: how many bytes of binlog the source keeps before the position, or -1 if only Retention is known.
 //   - Retention: how long the source keeps a closed binlog file, or 0 if it has no such limit or does not show it.
 //   - Oldest: the position is in the oldest of several files, so the next purge removes it.
 //   - Purged: the source has purged binlogs before. It does not mean that the position is purged. Distance fails then.
@@ -127,7 +127,7 @@ func (w *headroomWatch) run(ctx context.Context, reg prometheus.Registerer) {
 			warned = true
 		}
 
-		show(distance, float64(kept.Before), err == nil)
+		show(distance, float64(kept.Before), err == nil && kept.Before >= 0)
 		show(retention, kept.Retention.Seconds(), err == nil && kept.Retention > 0)
 	}
 }
@@ -141,7 +141,7 @@ var errHeadroomUnknown = errors.New("not known")
 // purgeNearProblem continues to use the last known headroom.
 func (w *headroomWatch) queryHeadroom(ctx context.Context) (binlog.Kept, error) {
 	w.saved.mu.Lock()
-	file, pos, posUUID := w.saved.file, w.saved.pos, w.saved.server
+	at, posUUID := w.saved.place(), w.saved.server
 	w.saved.mu.Unlock()
 	src := w.sourceStatus()
 
@@ -150,24 +150,25 @@ func (w *headroomWatch) queryHeadroom(ctx context.Context) (binlog.Kept, error) 
 	// oldest binlog is not the checkpoint's distance, so Before is set to 0 below. The fields Oldest and Purged are kept
 	// as they are, so Oldest then describes the tracker's position.
 	_, stalled := w.held.Oldest()
-	usesTrackerPosition := stalled && file == ""
+	usesTrackerPosition := stalled && at.File == ""
 	if usesTrackerPosition {
 		p := w.tracker.Position()
-		file, pos, posUUID = p.BinlogFile, p.BinlogPosition, src.ServerUUID.String()
+		at.File, at.Position, posUUID = p.BinlogFile, p.BinlogPosition, src.ServerUUID.String()
 	}
 
 	// posUUID identifies the server that the position belongs to, and loginUUID the server that login leads to. If the
-	// reader has never connected, its login is assumed to lead to the position's server.
+	// reader has never connected, the login that it has tried is assumed to lead to the position's server.
 	login, loginUUID := w.rememberServer(src)
-	if login.Address == "" { // the session has been paused since its start, but MySQL still purges
+	if login.Address == "" {
 		login, loginUUID = src.Login, posUUID
 	}
-	// A file and an offset are valid only on their own server. After a failover, wait for the next checkpoint.
-	if file == "" || login.Address == "" || loginUUID != posUUID {
+	// A file and an offset are valid only on their own server. After a failover, wait for the next checkpoint. A session
+	// that began with a pause or a snapshot has no login and gets no such checkpoint, but MySQL still purges.
+	if login.Address != "" && (at.File == "" || loginUUID != posUUID) {
 		return binlog.Kept{}, errHeadroomUnknown
 	}
 
-	kept, err := w.opts.Distance(ctx, login, file, pos)
+	kept, err := w.opts.Distance(ctx, login, at)
 	if usesTrackerPosition {
 		kept.Before = 0
 	}

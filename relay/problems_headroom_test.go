@@ -3,6 +3,7 @@ package relay_test
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"log/slog"
 	"strings"
 	"sync"
@@ -29,7 +30,7 @@ func (k *keeps) say(kept binlog.Kept, err error) {
 	k.kept, k.err = kept, err
 }
 
-func (k *keeps) distance(context.Context, binlog.Login, string, uint64) (binlog.Kept, error) {
+func (k *keeps) distance(context.Context, binlog.Login, binlog.Place) (binlog.Kept, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.asks++
@@ -175,4 +176,36 @@ func metric(t *testing.T, reg prometheus.Registerer, name string) float64 {
 	}
 	t.Errorf("there is no metric %s", name)
 	return -1
+}
+
+// The reader of such a session never tries a server, so its status has no login.
+func TestARelayThatStartsPausedWarnsBeforeThePurge(t *testing.T) {
+	for _, before := range []int64{1000, -1} {
+		t.Run(fmt.Sprint("distance ", before), func(t *testing.T) {
+			scenario(t, func(t *testing.T, g *rig) {
+				g.start()
+				told(t, g.relay.Pause)
+				g.mustStop()
+
+				g.source.status.Store(&binlog.Status{})
+				k, _ := g.watched()
+				k.say(binlog.Kept{Before: before, Retention: time.Hour}, nil)
+				after(25 * time.Minute)
+				if s := g.relay.Status(); s.PurgeNear != "" {
+					t.Errorf("too early: %s", s.PurgeNear)
+				}
+				after(10 * time.Minute)
+				if s := g.relay.Status(); s.PurgeNear == "" {
+					t.Errorf("no warning at a lag of %v s", s.LagSeconds)
+				}
+
+				families, err := g.options.Registerer.(prometheus.Gatherer).Gather()
+				exported := strings.Contains(fmt.Sprint(families), "outbox_relay_binlog_distance_bytes")
+				if err != nil || exported != (before >= 0) {
+					t.Errorf("with a distance of %d, exported is %t: %v", before, exported, err)
+				}
+				g.mustStop()
+			})
+		})
+	}
 }

@@ -12,7 +12,6 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/checkpoint/kafkastore"
@@ -111,7 +110,7 @@ func wireBinlog(o *relay.Options, cfg *config.Config, flags setup.RunOptions) {
 	o.Origin = setup.OriginOf(cfg)
 	o.StartSnapshot = cfg.Source.Start == config.StartSnapshot
 	o.SnapshotGap = cfg.Source.OnGap == config.PolicySnapshot
-	o.Distance, o.Purged = binlog.Distance, new(purgeWatch).purged
+	o.Distance, o.Purged = headroomFinder{cfg}.find, new(purgeWatch).purged
 
 	o.Latest = func(ctx context.Context) (*gtid.Set, error) {
 		return setup.PositionAt(ctx, cfg, config.StartLatest, log)

@@ -155,7 +155,7 @@ func newFakes(t *testing.T) *fakes {
 		OpenSink: func(hooks relay.SinkHooks, _ prometheus.Registerer) (relay.Sink, error) {
 			return sink{f: f, hooks: hooks}, nil
 		},
-		Distance: func(context.Context, binlog.Login, string, uint64) (binlog.Kept, error) {
+		Distance: func(context.Context, binlog.Login, binlog.Place) (binlog.Kept, error) {
 			return binlog.Kept{Retention: 30 * 24 * time.Hour, Before: 5 << 30}, nil
 		},
 	}

@@ -1,0 +1,48 @@
+package app
+
+import (
+	"context"
+	"errors"
+
+	"outbox-relay/binlog"
+	"outbox-relay/config"
+	"outbox-relay/internal/app/setup"
+	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/mysql/servercheck"
+)
+
+// headroomFinder implements relay.Options.Distance.
+type headroomFinder struct{ cfg *config.Config }
+
+var errOtherServer = errors.New("the checkpoint's position belongs to another server")
+
+// find asks server, or without one, the configured server to which the place belongs. After a failover or a purge, and
+// for a first checkpoint, no server has that place. The binlog that the relay needs expires all the same, so find then
+// returns only the retention of the first server that responds.
+func (f headroomFinder) find(ctx context.Context, server binlog.Login, at binlog.Place) (binlog.Kept, error) {
+	if server.Address != "" {
+		return binlog.Distance(ctx, server, at.File, at.Position)
+	}
+
+	var kept binlog.Kept
+	var retentions []servercheck.Retention
+	err := setup.OnSource(ctx, f.cfg, func(c *binlog.Conn, l binlog.Login) error {
+		if retention, err := servercheck.ReadRetention(servercheck.On((*mysqlconn.Conn)(c))); err == nil {
+			retentions = append(retentions, retention)
+		}
+
+		s, err := c.Server(l.Address)
+		if err != nil {
+			return err
+		}
+		if s.UUID != at.Server {
+			return errOtherServer
+		}
+		kept, err = c.Kept(ctx, l, at.File, at.Position)
+		return err
+	})
+	if err != nil && len(retentions) > 0 {
+		return binlog.Kept{Before: -1, Retention: retentions[0].Age}, nil
+	}
+	return kept, err
+}
