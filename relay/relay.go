@@ -27,6 +27,9 @@ type Relay struct {
 	watchdog watchdog
 
 	inherited *tenure // passes from one relay to the next during a reload
+	// behindSince is how far this instance is known to have read: the time at which it became active, and later the last
+	// progress of a session. It is zero on a standby, outlives a reload, and is used only by the lifecycle.
+	behindSince time.Time
 
 	// mu guards the four fields below. The lifecycle and watchTables write them, and Status reads them.
 	mu        sync.Mutex
@@ -151,6 +154,7 @@ func (r *Relay) inherit(previous *Relay) {
 	if previous.inherited != nil { // the inherited lease is still running, so it replaces the new one
 		r.inherited, previous.inherited = previous.inherited, nil
 		r.opts.Lease, r.started = previous.opts.Lease, previous.started
+		r.behindSince = previous.behindSince
 	}
 	previous.pause.update(func() {
 		r.pause.since = previous.pause.since

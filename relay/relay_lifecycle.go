@@ -1,9 +1,11 @@
 package relay
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
@@ -40,6 +42,9 @@ func (r *Relay) runLifecycle(ctx context.Context) error {
 				break
 			}
 			err = r.runSession(c.ctx, s)
+			if micros := max(s.progress.caughtUpAt.Load(), s.tracker.Position().LastCommitMicros); micros > 0 {
+				r.behindSince = time.UnixMicro(micros)
+			}
 			again, restarts := errors.AsType[*restart](err)
 			if !restarts {
 				break
@@ -64,6 +69,7 @@ func (r *Relay) runLifecycle(ctx context.Context) error {
 				r.standAside(ctx)
 			}
 		}
+		r.behindSince = time.Time{} // another instance publishes now
 		if ctx.Err() != nil {
 			return nil
 		}
@@ -112,6 +118,7 @@ func (c *candidacy) standBy() (active bool, err error) {
 	if err := r.waitLease(c.ctx, c.tenure.leaseEnded); err != nil {
 		return false, unlessStopped(c.ctx, err)
 	}
+	r.behindSince = cmp.Or(r.behindSince, time.Now())
 	c.loader = &loader{relay: r, store: c.tenure.store}
 	return true, nil
 }

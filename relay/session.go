@@ -97,6 +97,7 @@ func newSession(r *Relay, store checkpoint.Store, c *checkpoint.Checkpoint, term
 		saved:       &savedState{file: c.BinlogFile, pos: c.BinlogPosition, server: c.SourceUUID, last: c.Last},
 		interrupted: make(chan error, 1), created: time.Now(),
 	}
+	s.progress.behindSince = r.behindSince
 	s.poison.correctedPositions = &r.history.corrected
 	s.poison.onFailed, s.poison.onSkipped = func(_, _, _ string) {}, func(string) {}
 

@@ -15,6 +15,8 @@ type progress struct {
 	tracker *checkpoint.Tracker
 	room    chan struct{} // signalled when fewer transactions are in flight
 	began   time.Time     // when the session began
+	// behindSince is where the lag counts from until this session has read something; see Relay.behindSince.
+	behindSince time.Time
 
 	inSnapshot        atomic.Bool  // the RowSource is being read, not yet the binlog
 	caughtUp          atomic.Bool  // at least once; see atEnd for the present

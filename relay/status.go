@@ -303,5 +303,5 @@ func (s *session) lag(st *Status, following bool, p checkpoint.Position) time.Du
 	case !st.PausedSince.IsZero() && !st.PausedSince.After(s.progress.began): // restarted or took over during a pause
 		return time.Since(st.PausedSince)
 	}
-	return time.Since(st.StartedAt)
+	return time.Since(s.progress.behindSince)
 }
