@@ -90,7 +90,7 @@ func (m *healthMonitor) run(ctx context.Context, yield func()) {
 		if err == nil {
 			strikes = nil
 		}
-		if len(strikes) >= yieldAfter && m.confirmYield(ctx, strikes[0]) {
+		if len(strikes) >= yieldAfter && !m.mayShareDenial(err, strikes[0]) && m.confirmYield(ctx, strikes[0]) {
 			r.log.Warn("cannot publish; yielding to a standby that can", "err", Sentence(err))
 			m.recordProbe(ctx, err)
 			yield()
@@ -185,6 +185,13 @@ func (m *healthMonitor) reasonToYield(ctx context.Context, lease LeaseState) err
 		}
 	}
 	return err
+}
+
+// mayShareDenial reports whether err is a denial that the standby may not have tested for since firstStrike. Both
+// instances usually have the same Kafka user.
+func (m *healthMonitor) mayShareDenial(err error, firstStrike time.Time) bool {
+	denial, ok := errors.AsType[wiring.DeniedError](err)
+	return ok && time.Since(firstStrike) < denial.TestedEvery+staleOfferHeartbeats*m.relay.opts.Heartbeat
 }
 
 // confirmYield makes the final decision. The standby's offer may date from before a fault that both instances share, so

@@ -104,6 +104,32 @@ func TestAnActiveRelayYieldsOnlyToAStandbyThatWouldDoBetter(t *testing.T) {
 	}
 }
 
+func TestADenialMovesTheLeaseOnlyAfterTheStandbyHasTestedForIt(t *testing.T) {
+	const testedEvery = 45 * time.Second
+	for _, standbyIsDenied := range []bool{true, false} {
+		t.Run(fmt.Sprint("the standby is denied too: ", standbyIsDenied), func(t *testing.T) {
+			scenario(t, func(t *testing.T, g *rig) {
+				p := withPeers(g)
+				g.options.Probe = func(context.Context) error {
+					return wiring.DeniedError{Err: errors.New("not writable"), TestedEvery: testedEvery}
+				}
+				p.offered.Store(true)
+				g.sink.stats.Stalled = []string{"stalled"}
+				g.start()
+				g.lease.set(func(*relay.LeaseState) { g.lease.give = false })
+
+				after(testedEvery + g.options.Heartbeat)
+				p.offered.Store(!standbyIsDenied)
+				after(4 * g.options.Heartbeat)
+				if held := g.relay.Status().LeaseHeld; held != standbyIsDenied {
+					t.Errorf("lease held: %t", held)
+				}
+				g.mustStop()
+			})
+		})
+	}
+}
+
 func TestAStandbyThatLosesOneBrokerWithdrawsItsOfferAndStaysReadyForAnElection(t *testing.T) {
 	for _, neverReached := range []bool{false, true} {
 		t.Run(fmt.Sprint("never reached: ", neverReached), func(t *testing.T) {

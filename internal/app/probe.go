@@ -23,29 +23,37 @@ import (
 
 const (
 	// A probe logs in again after loginHeartbeats, and at least every maxLoginAge. A kept connection would hide a secret
-	// that no longer works.
+	// that no longer works. The permissions are tested as often.
 	loginHeartbeats = 9
 	maxLoginAge     = 45 * time.Second
 )
 
 // prober checks that this instance can use every server that it needs. It writes and fences nothing. Between its
-// logins, a probe costs each broker and the checkpoint store one request, on kept connections.
+// logins, a probe uses only the connections that it keeps to the needed brokers and to the checkpoint store.
 type prober struct {
 	cfg    *config.Config
 	store  *storeWatch
 	leads  func() bool // whether this instance holds the lease
-	uses   []router.TopicUse
-	topics []string // those of uses that are literal names
+	topics []string    // the topics of the rules that are literal names
 	watch  *conn.Watch
 
 	loggedIn time.Time // of the last probe that logged in everywhere; zero after a failure
 }
 
 func newProber(cfg *config.Config, rules *router.Router, store *storeWatch, leads func() bool) *prober {
-	p := &prober{cfg: cfg, store: store, leads: leads, uses: rules.Topics()}
-	for _, use := range p.uses {
+	p := &prober{cfg: cfg, store: store, leads: leads}
+	var others topicUses
+	for _, use := range rules.Topics() {
 		if use.Topic != "" {
 			p.topics = append(p.topics, use.Topic)
+		} else {
+			others = append(others, use)
+		}
+	}
+	// A standby is ready without access to a dead-letter topic, so it does not ask for one by name.
+	for _, t := range cfg.Tables {
+		if t.Poison.Policy == config.PolicyDeadLetter {
+			others = append(others, router.TopicUse{Topic: t.Poison.Topic})
 		}
 	}
 
@@ -57,14 +65,35 @@ func newProber(cfg *config.Config, rules *router.Router, store *storeWatch, lead
 		watched = []string{setup.PermittedTopic(cfg)}
 	}
 	p.watch = conn.StartWatch(context.Background(), setup.KafkaConn(cfg), watched, 2*maxLoginAge)
+	if len(others) > 0 {
+		p.watch.OtherTopics = others
+	}
+	if cfg.Checkpoint.Store == config.StoreKafka {
+		p.watch.TransactionalID = cfg.Name
+	}
 	return p
+}
+
+// topicUses is a conn.TopicSet. The names of templated topics come from the rows, so every name that matches the
+// template counts.
+type topicUses []router.TopicUse
+
+func (uses topicUses) Contains(topic string) bool {
+	return slices.ContainsFunc(uses, func(use router.TopicUse) bool {
+		return use.Topic == topic || use.Topic == "" && use.Matches(topic)
+	})
+}
+
+// loginInterval returns how long a standby goes without a new login.
+func (p *prober) loginInterval() time.Duration {
+	return min(loginHeartbeats*p.cfg.Source.Heartbeat, maxLoginAge)
 }
 
 // probe implements relay.Options.Probe. Calls must not overlap. The leader probes only to decide whether it yields, so
 // it always dials and logs in.
 func (p *prober) probe(ctx context.Context) (err error) {
 	began := time.Now()
-	logsIn := p.leads() || began.Sub(p.loggedIn) >= min(loginHeartbeats*p.cfg.Source.Heartbeat, maxLoginAge)
+	logsIn := p.leads() || began.Sub(p.loggedIn) >= p.loginInterval()
 	if logsIn {
 		p.watch.Renew(ctx)
 		p.store.renew()
@@ -74,7 +103,7 @@ func (p *prober) probe(ctx context.Context) (err error) {
 	err = p.probeStore(ctx)
 	p.store.current.Store(err == nil)
 	if err == nil {
-		err = p.probeKafka(ctx)
+		err = p.probeKafka(ctx, logsIn)
 	}
 	if err == nil && logsIn {
 		err = p.logIn(ctx)
@@ -89,61 +118,39 @@ func (p *prober) probe(ctx context.Context) (err error) {
 	return err
 }
 
-// probeKafka tests the connections to the brokers. It also tests the permissions, unless a standby has passed that test
-// and the cluster has not changed since.
-func (p *prober) probeKafka(ctx context.Context) error {
+// probeKafka tests the connections to the needed brokers. It also tests the permissions at a login, and when the
+// cluster has changed.
+func (p *prober) probeKafka(ctx context.Context, logsIn bool) error {
 	failed, err := p.watch.Poll(ctx)
 	if err != nil {
 		return err
 	}
 
-	err = p.ofNeededBrokers(ctx, failed)
-	if err == nil && (!p.watch.Unchanged() || p.leads() || p.loggedIn.IsZero()) {
+	var errs []error
+	for _, failure := range failed {
+		errs = append(errs, failure)
+	}
+	err = conn.Merge(errs)
+	if err == nil && (logsIn || !p.watch.Unchanged()) {
 		err = p.probePermissions(ctx)
 	}
-	if errors.As(err, new(*conn.Error)) {
+
+	switch {
+	case err == nil:
+		return nil
+	case errors.As(err, new(*conn.Error)):
 		return wiring.SomeBrokersError{Err: err}
 	}
-	return err
-}
-
-// ofNeededBrokers returns the errors of those failed brokers that this instance needs in order to publish, or nil.
-func (p *prober) ofNeededBrokers(ctx context.Context, failed conn.Failures) error {
-	if len(failed) == 0 {
-		return nil
-	}
-
-	var transactionalID string
-	if p.cfg.Checkpoint.Store == config.StoreKafka {
-		transactionalID = p.cfg.Name
-	}
-	needed, err := p.watch.Needed(ctx, p.writes, transactionalID)
-
-	var errs []error
-	for addr, failure := range failed {
-		if err != nil || slices.Contains(needed, addr) { // without the metadata, any broker may be needed
-			errs = append(errs, failure)
-		}
-	}
-	return conn.Merge(errs)
-}
-
-// writes reports whether the relay may write to a topic. The names of templated topics come from the rows, so every
-// name that matches the template counts.
-func (p *prober) writes(topic string) bool {
-	takesDeadLetters := func(t config.Table) bool {
-		return t.Poison.Policy == config.PolicyDeadLetter && t.Poison.Topic == topic
-	}
-	return slices.ContainsFunc(p.uses, func(use router.TopicUse) bool { return use.Matches(topic) }) ||
-		slices.ContainsFunc(p.cfg.Tables, takesDeadLetters) ||
-		p.cfg.Checkpoint.Store == config.StoreKafka && topic == p.cfg.Checkpoint.Topic
+	return wiring.DeniedError{Err: err, TestedEvery: p.loginInterval()}
 }
 
 // probePermissions tests Write on the literal topics, and inspects the checkpoint topic. A topic that only matches a
 // template may belong to another team, so the relay may rightly lack Write there.
 func (p *prober) probePermissions(ctx context.Context) error {
-	if err := kafka.Probe(ctx, setup.KafkaOptions(p.cfg), p.topics); err != nil {
-		return err
+	if len(p.topics) > 0 {
+		if err := kafka.Probe(ctx, setup.KafkaOptions(p.cfg), p.topics); err != nil {
+			return err
+		}
 	}
 
 	store := setup.CheckpointTopic(p.cfg)

@@ -75,12 +75,30 @@ const (
 // uses the connection settings of o, which needs no callbacks. It fails if the options are invalid, ctx ends or no
 // broker responds. In the last two cases the Inspection holds what was learned until then.
 func Inspect(ctx context.Context, o Options, topics []string) (*Inspection, error) {
+	return inspect(ctx, o, topics, everyBroker)
+}
+
+// InspectTopics is like Inspect, but logs in to only one broker. Its Seeds end with the first address that works, and
+// its Brokers are listed without being tested.
+func InspectTopics(ctx context.Context, o Options, topics []string) (*Inspection, error) {
+	return inspect(ctx, o, topics, oneBroker)
+}
+
+// reach says to which brokers an inspection connects.
+type reach uint8
+
+const (
+	everyBroker reach = iota
+	oneBroker
+)
+
+func inspect(ctx context.Context, o Options, topics []string, dials reach) (*Inspection, error) {
 	s, err := o.clientSettings()
 	if err != nil {
 		return nil, err
 	}
 
-	// Every bootstrap address is tried, and the first connection that works is kept for the remaining requests.
+	// The first connection that works is kept for the remaining requests.
 	in := &Inspection{}
 	var l *conn.Link
 	var at string
@@ -94,28 +112,36 @@ func Inspect(ctx context.Context, o Options, topics []string) (*Inspection, erro
 		default:
 			found.Close()
 		}
+		if l != nil && dials == oneBroker {
+			break
+		}
 	}
 	if l == nil {
 		return in, errors.Join(ctx.Err(), errors.New("kafka: no broker can be reached"))
 	}
 	defer l.Close()
-	if err := in.inspect(ctx, s, l, at, topics); err != nil {
+	if err := in.inspect(ctx, s, l, at, topics, dials); err != nil {
 		return in, errors.Join(ctx.Err(), err)
 	}
 	return in, nil
 }
 
-func (in *Inspection) inspect(ctx context.Context, s *settings, l *conn.Link, addr string, topics []string) error {
+func (in *Inspection) inspect(
+	ctx context.Context, s *settings, l *conn.Link, addr string, topics []string, dials reach,
+) error {
 	meta, err := l.Broker.GetMetadata(s.inspectionRequest(topics))
 	if err != nil {
 		return s.conn.Explain(l, addr, err)
 	}
 	for _, b := range meta.Brokers {
-		found, err := conn.Dial(ctx, &s.conn, b.Addr(), controlReadTimeout, nil)
-		if err == nil {
-			found.Close()
+		broker := BrokerInspection{ID: b.ID(), Addr: b.Addr()}
+		if dials == everyBroker {
+			var found *conn.Link
+			if found, broker.Err = conn.Dial(ctx, &s.conn, b.Addr(), controlReadTimeout, nil); broker.Err == nil {
+				found.Close()
+			}
 		}
-		in.Brokers = append(in.Brokers, BrokerInspection{ID: b.ID(), Addr: b.Addr(), Err: err})
+		in.Brokers = append(in.Brokers, broker)
 	}
 	if in.ProducerID, err = inspectProducer(ctx, s, l); err != nil {
 		return err

@@ -4,8 +4,6 @@ import (
 	"context"
 	"fmt"
 	"net"
-	"os"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -19,7 +17,7 @@ import (
 	"outbox-relay/relay/kafka"
 )
 
-func TestProbeFindsWhatWouldStopPublishingAndOnlyReads(t *testing.T) {
+func TestProbeFindsADeniedTopicAndOnlyReads(t *testing.T) {
 	t.Parallel()
 	cluster, brokers := fake(t, kfake.SeedTopics(1, "near", "far", "denied"))
 	for topic, node := range map[string]int32{"near": 1, "far": 2} {
@@ -50,7 +48,7 @@ func TestProbeFindsWhatWouldStopPublishingAndOnlyReads(t *testing.T) {
 	grant := "outbox-relay check --acls; or allow only topic denied with: " +
 		commands.Allow(admin.ACL{Resource: admin.Topic, Name: "denied", Operations: needed.Operations})
 	for topic, want := range map[string]string{
-		"near": "<nil>", "far": brokers[2],
+		"near": "<nil>", "far": "<nil>", // the probe does not dial the leader
 		"denied": "not writable by this user; print the commands for all missing ACLs, " +
 			"and then run them as a Kafka administrator: " + grant,
 	} {
@@ -80,25 +78,24 @@ func TestProbeAndInspectWithoutTopicsAskForNoTopics(t *testing.T) {
 	}
 }
 
-// Rules whose topics come from the rows give the probe no topics, so it knows no leaders.
-func TestOneFrozenBrokerDoesNotFailAProbeWithoutLeaders(t *testing.T) {
+func TestProbeAndInspectTopicsLogInToOneBroker(t *testing.T) {
 	t.Parallel()
-	for frozen := range 3 {
-		_, brokers := fake(t)
-		var dials atomic.Int32
-		o := kafka.Options{Brokers: slices.Concat(brokers[frozen:], brokers[:frozen])}
-		o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
-			if addr == brokers[frozen] {
-				dials.Add(1)
-				return nil, os.ErrDeadlineExceeded
-			}
-			return new(net.Dialer).DialContext(ctx, network, addr)
-		}
+	_, brokers := fake(t, kfake.SeedTopics(9, "orders"))
+	var dials atomic.Int32
+	o := kafka.Options{Brokers: brokers}
+	o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
+		dials.Add(1)
+		return new(net.Dialer).DialContext(ctx, network, addr)
+	}
 
-		for range 2 {
-			if err := kafka.Probe(t.Context(), o, nil); err != nil || dials.Load() > 1 {
-				t.Errorf("frozen broker %d was dialed %d times: %v", frozen, dials.Load(), err)
-			}
-		}
+	in, err := kafka.InspectTopics(t.Context(), o, []string{"orders"})
+	if err != nil || dials.Load() != 1 || len(in.Brokers) != len(brokers) || in.Topics[0].Partitions != 9 {
+		t.Errorf("after %d dials, got %+v, %v", dials.Load(), in, err)
+	}
+
+	dials.Store(0)
+	o.Brokers = brokers[:1] // a slow login would make the probe try the other addresses too
+	if err := kafka.Probe(t.Context(), o, []string{"orders"}); err != nil || dials.Load() != 1 {
+		t.Errorf("after %d dials, the probe returns %v", dials.Load(), err)
 	}
 }

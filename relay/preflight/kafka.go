@@ -206,7 +206,11 @@ func fixedTopics(uses []router.TopicUse) []string {
 
 // inspect queries the cluster. It returns false if it learned nothing about the topics.
 func (k *cluster) inspect(ctx context.Context, names []string) (*kafka.Inspection, bool) {
-	in, err := kafka.Inspect(ctx, k.plan.Kafka, names)
+	inspect := kafka.Inspect
+	if k.plan.OneBroker {
+		inspect = kafka.InspectTopics
+	}
+	in, err := inspect(ctx, k.plan.Kafka, names)
 	if in == nil {
 		k.add(Failed, checks.Brokers, "%v", err).do("correct the kafka section of the configuration")
 		return nil, false
@@ -252,7 +256,7 @@ func (k *cluster) cluster(in *kafka.Inspection) {
 		k.add(Failed, fmt.Sprintf("broker %d", b.ID), "%s", kafka.Explain(k.plan.Kafka, b.Addr, b.Err)).
 			with(Tolerated) // it may lead no partition; a standby probes the leaders
 	}
-	if reached == len(in.Brokers) {
+	if reached == len(in.Brokers) && !k.plan.OneBroker {
 		k.add(OK, checks.Brokers, "%s reachable", quote.Counted(reached, "broker is", "brokers are"))
 	}
 }

@@ -71,6 +71,8 @@ type Options struct {
 	Audit bool
 	// SampleTopics also checks the topics that recent rows name. That reads up to 10,000 rows for each rule.
 	SampleTopics bool
+	// OneBroker leaves out the login to each broker of the cluster, whose failure is never an Obstacle.
+	OneBroker bool
 	// Connections is how many connections the relay and a standby may need on one server. 0 omits that check.
 	Connections int
 	// PassGap and ContinueDiverged say that source.on_gap and source.on_divergence do not halt.

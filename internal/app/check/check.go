@@ -156,7 +156,7 @@ func requirements(
 		CheckpointTopic: setup.CheckpointTopic(cfg), ProbeCheckpoint: setup.ProbeCheckpoint(cfg),
 		PassGap:          cfg.Source.OnGap == config.PolicySkip || cfg.Source.OnGap == config.PolicySnapshot,
 		ContinueDiverged: cfg.Source.OnDivergence == config.PolicyContinue, Origin: setup.OriginOf(cfg),
-		Audit: cfg.Audits(), SampleTopics: runs == once,
+		Audit: cfg.Audits(), SampleTopics: runs == once, OneBroker: runs == repeatedly,
 		Polling: polling, DelayColumn: func(t router.TableName) string { return delayColumn(cfg, t) },
 		BindRenamed: inspect.BindRenamed,
 	})
