@@ -175,11 +175,13 @@ func lacksTables(ctx context.Context, cfg *config.Config, c *checkpoint.Checkpoi
 // hasNoInsertAfter reports whether the binlog could be read from start to its end, and has no INSERT into tables.
 func hasNoInsertAfter(ctx context.Context, cfg *config.Config, start *gtid.Set, tables []binlog.TableName) bool {
 	cfg = setup.ForDryRun(cfg) // a replica identity of its own
+
+	// A reader needs either a watched table or SchemaChanged.
 	o := binlog.Options{
 		Name: cfg.Name, Login: setup.Login(cfg), Addresses: cfg.Source.Addresses, Start: start,
 		Primary: cfg.Source.ReadFrom == config.ReadFromPrimary, Logger: slog.New(slog.DiscardHandler),
 		IgnoreStatementWrites: true, SkipUnknownXA: true,
-		SchemaChanged: func(binlog.SchemaChange) {}, // a reader needs this or a watched table
+		SchemaChanged: func(binlog.SchemaChange) {},
 		Memory:        setup.Share(cfg, setup.OpenShare), SpoolDir: setup.WritableSpoolDir(cfg), SpoolLimit: int64(cfg.Limits.Spool),
 	}
 	var inserted atomic.Bool
