@@ -182,7 +182,8 @@ func hasNoInsertAfter(ctx context.Context, cfg *config.Config, start *gtid.Set, 
 		Primary: cfg.Source.ReadFrom == config.ReadFromPrimary, Logger: slog.New(slog.DiscardHandler),
 		IgnoreStatementWrites: true, SkipUnknownXA: true,
 		SchemaChanged: func(binlog.SchemaChange) {},
-		Memory:        setup.Share(cfg, setup.OpenShare), SpoolDir: setup.WritableSpoolDir(cfg), SpoolLimit: int64(cfg.Limits.Spool),
+		Memory:        setup.Share(cfg, setup.OpenShare), SpoolDir: setup.WritableSpoolDir(cfg),
+		SpoolLimit: int64(cfg.Limits.Spool),
 	}
 	var inserted atomic.Bool
 	for _, table := range tables {
