@@ -6,6 +6,7 @@ import (
 	"unicode/utf8"
 
 	"outbox-relay/binlog/event"
+	"outbox-relay/binlog/gtid"
 	"outbox-relay/binlog/wildcard"
 	"outbox-relay/internal/mysql/mysqlsession"
 )
@@ -192,6 +193,8 @@ type RetiredTable struct {
 	Passed func()
 	// Inserted, if set, is called instead of Passed, with the name of the table.
 	Inserted func(TableName)
+	// Except, if not nil, has the transactions whose inserts are not reported.
+	Except *gtid.Set
 }
 
 // retire implements SchemaChange.Retire.
@@ -207,6 +210,9 @@ func (r *Reader) retired(schema, table []byte) *RetiredTable {
 	for i := range r.opts.Retired {
 		if t := &r.opts.Retired[i]; t.Name.Matches(schema, table, r.watched.fold) {
 			if r.catchUps != nil && r.readBefore(t.Name) { // its rule has published these rows
+				return nil
+			}
+			if t.Except != nil && t.Except.Contains(r.current.gtid) {
 				return nil
 			}
 			if t.Inserted == nil {

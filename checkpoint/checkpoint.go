@@ -131,4 +131,6 @@ type Checkpoint struct {
 	// OpenCodes are the codes of the open problems that come from a background check. The next session does not report
 	// that it has no problems until those checks have a result.
 	OpenCodes []problem.Code
+	// Gaps describe the rows that a start or a change of rules may have left out, until the relay has examined them.
+	Gaps []Gap
 }

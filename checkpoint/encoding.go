@@ -48,6 +48,7 @@ type envelope struct {
 	HighestIDs   HighestIDs        `json:"highest_ids,omitempty"`
 	TopicOffsets string            `json:"topic_offsets,omitempty"`
 	OpenCodes    []problem.Code    `json:"open_codes,omitempty"`
+	Gaps         []Gap             `json:"gaps,omitempty"`
 }
 
 // content is the inner object. It must have the same fields as Checkpoint, because the two types are converted into
@@ -88,6 +89,7 @@ type content struct {
 	HighestIDs     HighestIDs        `json:"-"`
 	TopicOffsets   string            `json:"-"`
 	OpenCodes      []problem.Code    `json:"-"`
+	Gaps           []Gap             `json:"-"`
 }
 
 // Marshal encodes c as indented JSON for a store. Its error is an *Error with
@@ -116,7 +118,7 @@ func Marshal(c *Checkpoint) ([]byte, error) {
 		LossRows: c.Losses.RowsByID(),
 		Updated:  c.Updated, Skipped: c.Skipped,
 		Filled: c.Filled, Incidents: c.Incidents, TopicIDs: c.TopicIDs, EarlyDeletes: c.EarlyDeletes,
-		HighestIDs: c.HighestIDs, TopicOffsets: c.TopicOffsets, OpenCodes: c.OpenCodes,
+		HighestIDs: c.HighestIDs, TopicOffsets: c.TopicOffsets, OpenCodes: c.OpenCodes, Gaps: c.Gaps,
 	}, "", "  ")
 	if err != nil {
 		return nil, invalid(err.Error())
@@ -220,7 +222,7 @@ func Unmarshal(data []byte, name string) (*Checkpoint, error) {
 	c.Updated, c.Skipped = env.Updated, env.Skipped
 	c.Filled, c.Incidents, c.TopicIDs = env.Filled, env.Incidents, env.TopicIDs
 	c.EarlyDeletes, c.HighestIDs = env.EarlyDeletes, env.HighestIDs
-	c.TopicOffsets, c.OpenCodes = env.TopicOffsets, env.OpenCodes
+	c.TopicOffsets, c.OpenCodes, c.Gaps = env.TopicOffsets, env.OpenCodes, env.Gaps
 	return c, nil
 }
 

@@ -32,7 +32,8 @@ func TestPinnedEnvelope(t *testing.T) {
 		"first_ids":["s62"],"from":"1970-01-01T00:01:03Z","to":"1970-01-01T00:01:04Z"},"effects":["s65"],
 		"steps":[{"kind":"s66","text":"s67","command":"s68","restarts":true,"by_hand":true}]}],"topic_ids":"s79",
 		"early_deletes":{"s80":"1970-01-01T00:01:21Z"},"highest_ids":{"s82":{"id":83,"file":"s84",
-		"commit_micros":85}},"topic_offsets":"s86","open_codes":["s87"]}`)
+		"commit_micros":85}},"topic_offsets":"s86","open_codes":["s87"],"gaps":[{"cause":"s88","tables":["s89"],
+		"after":"","since":"1970-01-01T00:01:30Z","until":"1970-01-01T00:01:31Z","needs_snapshot":true}]}`)
 	pinned.JSON(t, envelope{}, `{"format":"","version":0,"checksum":"","checkpoint":null}`)
 }
 
@@ -51,7 +52,7 @@ func TestPinnedContent(t *testing.T) {
 		"rules":"s48"},"topic_skips":[{"topic":"s49","through":"","latest_micros":50,"listed":"",
 		"first":{"51":["s52"]},"partitions":53,"snapshot":true,"dead_letter":true,"rules":"s54"}],"polling":true,
 		"paused":"1970-01-01T00:00:55Z","fencing_token":56,"instance":"s57","time":"1970-01-01T00:00:58Z",
-		"cursor":{"kind":"s135","position":""}}`)
+		"cursor":{"kind":"s139","position":""}}`)
 	pinned.JSON(t, storedContent{}, `
 		{"name":"","gtid_set":null,"source_uuid":"","binlog_file":"","binlog_position":0,"tables":null,
 		"fencing_token":0,"instance":"","time":"0001-01-01T00:00:00Z"}`)
@@ -66,6 +67,8 @@ func TestPinnedEmptyParts(t *testing.T) {
 	pinned.JSON(t, []any{Stalled{}, WaitingTopics{}, TopicSkip{}}, `
 		[{"through":null,"latest_micros":0,"rules":""},{"topics":null},{"topic":"","through":null,
 		"latest_micros":0}]`)
+	pinned.JSON(t, []any{Gap{}, GapDeleted, GapWaiting, GapMoved}, `
+		[{"cause":"","tables":null,"until":"0001-01-01T00:00:00Z"},"deleted","waiting","moved"]`)
 	pinned.JSON(t, []any{loss.Loss{}, loss.Rows{}, rowlist.TableRows{}, rowlist.UnlistedChecksum{}}, `
 		[{"id":"","reason":"","detail":"","to":"0001-01-01T00:00:00Z"},{"table":""},{"table":"",
 		"since":"0001-01-01T00:00:00Z","reasons":null,"last":0},{"sum":"0"}]`)

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"log/slog"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -19,7 +18,6 @@ import (
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/table/rulehistory"
-	"outbox-relay/router"
 )
 
 // Starting from the wrong checkpoint loses rows. For example, if a lost checkpoint were mistaken for a first start, the
@@ -207,8 +205,8 @@ func (l *loader) claim(ctx context.Context, term uint64) (*session, error) {
 			return nil, err
 		}
 	}
-	l.retireTables(ctx, c)
-	if err := l.planSnapshot(ctx, c); err != nil {
+	inherited, err := l.accountForChanges(ctx, c)
+	if err != nil {
 		return nil, err
 	}
 	covered, err := l.replaceGap(ctx, c)
@@ -218,6 +216,9 @@ func (l *loader) claim(ctx context.Context, term uint64) (*session, error) {
 	l.dropOutdatedStall(c)
 	l.planTopicSkip(c)
 	c.RuleHistory = r.opts.RuleHistory.Continue(ctx, c, time.Now())
+	if err := r.opts.Wiring.Gaps.Inherit(ctx, c, inherited); err != nil {
+		return nil, err
+	}
 	permit := l.planPermit(c)
 
 	l.token = nextToken(c)
@@ -349,35 +350,7 @@ func (l *loader) firstCheckpoint(ctx context.Context) (*checkpoint.Checkpoint, e
 				"findings of the audit (all instances need the same checkpoint.store, mysql or kafka)",
 		}, time.Now())
 	}
-	if r.opts.StartSnapshot {
-		return c, l.addToSnapshot(ctx, c, r.opts.Tables)
-	}
 	return c, nil
-}
-
-// planSnapshot updates c's snapshot for added and removed tables.
-func (l *loader) planSnapshot(ctx context.Context, c *checkpoint.Checkpoint) error {
-	o, log := &l.relay.opts, l.relay.log
-	added := slices.DeleteFunc(slices.Clone(o.Tables), func(t string) bool { return router.Watches(c.Tables, t) })
-	if len(added) > 0 && o.AddedTables != nil {
-		read, err := o.AddedTables(ctx, added)
-		if err != nil {
-			return err
-		}
-		if len(read) > 0 {
-			log.Info("taking a snapshot of new tables before reading the binlog", "tables", strings.Join(read, ", "))
-			if err := l.addToSnapshot(ctx, c, read); err != nil {
-				return err
-			}
-		}
-	}
-
-	var dropped []string
-	c.Snapshot, dropped = c.Snapshot.Only(func(table string) bool { return router.Watches(o.Tables, table) })
-	if len(dropped) > 0 {
-		log.Warn("abandoning the snapshot of tables that are no longer watched", "tables", strings.Join(dropped, ", "))
-	}
-	return nil
 }
 
 // replaceGap discards the purged transactions, if the last session ended with any, and plans a snapshot of all tables.

@@ -37,6 +37,7 @@ type saver struct {
 	activity *activity
 	cluster  *clusterWatch
 	retired  *retiredTables
+	gaps     *openGaps
 	origin   string
 	rules    *rulehistory.Recorder // may be nil
 
@@ -66,6 +67,7 @@ type saver struct {
 	servers    json.RawMessage // as stored
 	audit      json.RawMessage // as stored
 	paused     time.Time       // as stored
+	gapCount   int             // as stored
 	lastWrite  time.Time       // when the last save succeeded
 	failures   int             // the saves in a row that have failed
 	uncertain  bool            // the last save failed or was canceled, and may have been stored
@@ -162,7 +164,7 @@ func (s *saver) build(
 
 	// The order of the following reads matters. Each component records a possible loss before it advances its own
 	// state. The losses are read last, so a checkpoint never has that new state without the loss.
-	retired := s.retired.list()
+	retired, gaps := s.retired.list(), s.gaps.list()
 	topics := s.currentTopicState()
 	cluster := s.cluster.check()
 	// In binlog mode, the first row moves the position, and that save stores the cluster too. Polling has no position.
@@ -175,9 +177,11 @@ func (s *saver) build(
 	listed, problemsChanged := s.problems.NextCheckpoint(s.history.last.Load())
 
 	topicsChanged := topics.ids != s.history.storedTopicState().ids // offsets alone are not worth a save
+	gapClosed := len(gaps) != s.gapCount
 	same := bytes.Equal(columns, s.columns) && bytes.Equal(servers, s.servers) && paused.Equal(s.paused) &&
 		losses.Equal(storedLosses) && bytes.Equal(audit, s.audit)
-	mustSave := force || s.uncertain || clusterNeedsSave || problemsChanged || topicsChanged || s.rules.Changed()
+	mustSave := force || s.uncertain || clusterNeedsSave || problemsChanged || topicsChanged || gapClosed ||
+		s.rules.Changed()
 
 	// If nothing has changed, the stored checkpoint counts as fresh without a write.
 	if same && !mustSave && p.Generation == s.generation && !s.markingChanged() {
@@ -194,7 +198,7 @@ func (s *saver) build(
 		Columns:    columns, Servers: servers, Paused: paused, KafkaCluster: cluster, Audit: audit,
 		BinlogFile: s.saved.file, BinlogPosition: s.saved.pos, SourceUUID: s.saved.server, Last: s.saved.last,
 		Origin: s.origin, Retired: retired, TopicIDs: topics.ids, TopicOffsets: topics.offsets,
-		OpenCodes: s.history.openCodes.list(),
+		OpenCodes: s.history.openCodes.list(), Gaps: gaps,
 	}
 	listed.Losses = losses
 	stored.CopyProblems(listed, c)
@@ -221,6 +225,13 @@ func (s *saver) build(
 		}
 	}
 	return c, nil
+}
+
+// touch makes the next save write the checkpoint even if only its time changes.
+func (s *saver) touch() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.dirty = true
 }
 
 func (s *saver) markingChanged() bool {
@@ -261,6 +272,7 @@ func (s *saver) recordOutcome(ctx context.Context, p checkpoint.Position, c *che
 	s.servers = c.Servers
 	s.paused = c.Paused
 	s.audit = c.Audit
+	s.gapCount = len(c.Gaps)
 	s.trickle.bytes = len(c.Columns) + len(c.Marking) + len(c.Audit)
 
 	s.history.last.Store(c) // before the audit can pass the position

@@ -3,7 +3,6 @@ package relay
 // The private constructors that golden_test.go uses.
 var (
 	GoldenRoutedPoison   = poisonFromRouter
-	GoldenUnwatchedLoss  = unwatchedLoss
 	GoldenRetentionWaits = retentionWaits
 	GoldenOnlyCopy       = errWaitingRowsPurged
 )

@@ -19,6 +19,7 @@ import (
 	"outbox-relay/internal/problem/rowlist"
 	"outbox-relay/internal/problem/stored"
 	"outbox-relay/internal/report"
+	"outbox-relay/internal/table/gaps"
 	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/internal/table/trouble"
 	"outbox-relay/internal/testkit/golden"
@@ -167,7 +168,21 @@ func storedSamples(s *golden.Section) {
 	})
 
 	s.Loss("A table with unpublished rows has lost its rule",
-		relay.GoldenUnwatchedLoss(golden.Began.Add(-time.Hour), "shop.invoices"))
+		gaps.Unwatched(golden.Began.Add(-time.Hour), "shop.invoices"))
+	var evidence gaps.Evidence
+	evidence.Add(golden.Table, golden.Began.Add(-time.Hour))
+	evidence.Add(golden.Table, golden.Began.Add(-time.Minute))
+	for _, c := range []struct {
+		title string
+		cause checkpoint.GapCause
+	}{
+		{"Rows were deleted before a snapshot", checkpoint.GapDeleted},
+		{"An edit ignores rows that were waiting", checkpoint.GapWaiting},
+	} {
+		tables := []string{golden.Table}
+		losses, _ := gaps.Conclude(checkpoint.Gap{Cause: c.cause, Tables: tables}, evidence, tables)
+		s.Loss(c.title, losses[0])
+	}
 	s.Loss("kafka.brokers leads to another cluster", loss.OtherCluster("MkU3OEVBNTcwNTJENDM2Qk", "q1Sh9GfrRuWx7yTzLd0aBw"))
 }
 

@@ -216,10 +216,10 @@ func (o *Options) unwatched(tables []string) []string {
 	return slices.DeleteFunc(slices.Clone(tables), o.isPublished)
 }
 
-// isPublished reports whether a rule covers a table, or another source has taken it over.
+// watches reports whether a rule covers a table.
+func (o *Options) watches(table string) bool { return router.Watches(o.Tables, table) }
+
+// isPublished reports whether a rule covers a table, in this source or in another that would continue its rules.
 func (o *Options) isPublished(table string) bool {
-	if router.Watches(o.Tables, table) {
-		return true
-	}
-	return o.Wiring.TakenOver != nil && router.Watches(o.Wiring.TakenOver(), table)
+	return o.watches(table) || router.Watches(o.Wiring.Gaps.Elsewhere(), table)
 }

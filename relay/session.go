@@ -119,12 +119,17 @@ func newSession(r *Relay, store checkpoint.Store, c *checkpoint.Checkpoint, term
 	}
 	s.amendStats = append(s.amendStats, s.stalls.addWaitsToStats) // first, because readiness shows the first stall
 
+	retired := newRetiredTables(c, s.stalls.loadedStall, s.opts, r.recordLoss)
+	if !s.opts.UntilCaughtUp {
+		s.tasks = append(s.tasks, s.examineGaps)
+	}
+
 	s.ended, s.setEnded = context.WithCancelCause(context.Background())
 	// The saver starts dirty and with a higher fencing token, so that its first save claims the checkpoint.
 	s.saver = &saver{
 		opts: s.opts, log: s.log, metrics: s.metrics, pause: s.pause, history: r.history,
 		activity: &s.activities.saver, cluster: newClusterWatch(r, c), held: held, topicSkips: &s.stalls.skips,
-		retired: newRetiredTables(c, r.recordLoss), origin: c.Origin, rules: r.opts.RuleHistory.NewRecorder(c),
+		retired: retired, gaps: newOpenGaps(r, c, retired), origin: c.Origin, rules: r.opts.RuleHistory.NewRecorder(c),
 		problems: stored.NewSession(c, r.opts.ignoresUpdates),
 		store:    store, progress: s.progress, partial: partial, skips: s.poison.skips, saved: s.saved,
 		token: nextToken(c), columns: c.Columns, servers: c.Servers, dirty: true, requested: make(chan struct{}, 1),
@@ -297,6 +302,9 @@ func (s *session) run(ctx context.Context) error {
 	abandonSaves := time.AfterFunc(s.opts.DrainTimeout, cancelWork)
 	err = s.lastSave()
 	abandonSaves.Stop()
+	if err == nil && ctx.Err() == nil && len(s.saver.gaps.list()) > 0 {
+		err = s.examineGapsBeforeExit(ctx)
+	}
 	if err != nil || s.follower == nil {
 		return err
 	}
@@ -468,6 +476,9 @@ func (s *session) lastSave() error {
 	// With exactly-once delivery, it is the drain's commit that stores the position.
 	if s.committer == nil {
 		earlier := s.saved.failure()
+		if s.mayHaveWaitingRows() {
+			s.saver.touch()
+		}
 		if err := s.save(ctx); err != nil {
 			// A timeout says less than the earlier error. A dial can time out just before ctx reports its end.
 			if !time.Now().Before(deadline) && earlier != nil {

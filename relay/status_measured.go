@@ -39,6 +39,9 @@ func (s *session) describeMeasurements(st *Status, sink SinkStats, m measurement
 	m.note(problem.MeasuredIf(acknowledged), problem.TopicStalled, problem.KafkaUnavailable)
 	m.note(problem.MeasuredIf(s.progress.tableWaitingSince.Load() == 0), problem.TableFailing)
 	m.note(problem.MeasuredIf(s.headroom.isKnown()), problem.PurgeNear)
+	if !s.progress.inSnapshot.Load() {
+		s.saver.gaps.describeMeasurement(m)
+	}
 
 	for _, part := range s.cleanups {
 		m.note(part.Measurement(),

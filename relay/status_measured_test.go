@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"outbox-relay/checkpoint"
 	"outbox-relay/internal/problem"
 )
 
@@ -58,6 +59,8 @@ func TestWhichChecksOfASessionHaveNoResult(t *testing.T) {
 			created: created, progress: &progress{}, headroom: &headroomWatch{keptIsKnown: true},
 			cleanups: []cleanupPart{cleanupWith{measurement: problem.Measured}},
 		}
+		s.saver = &saver{gaps: new(openGaps)}
+		s.saver.gaps.gaps.Store(new([]checkpoint.Gap))
 		st := Status{Audit: &AuditStatus{Through: created.Add(time.Second), Tables: make([]AuditTable, 1)}}
 		sink, m := SinkStats{}, measurements{}
 		c.change(s, &st, &sink)

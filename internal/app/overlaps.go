@@ -119,26 +119,6 @@ func sameRoute(a, b config.Table) bool {
 		maps.EqualFunc(a.When, b.When, slices.Equal) && maps.EqualFunc(a.WhenNot, b.WhenNot, slices.Equal)
 }
 
-// takenOver returns the tables and patterns that other sources publish from the server of cfg, beginning with a
-// snapshot. A rule that moves to such a source leaves no row behind.
-func takenOver(cfg *config.Config, sources []*config.Config) (names []string) {
-	for _, other := range sources {
-		if other.Name == cfg.Name || !setup.SharesServer(cfg, other) {
-			continue
-		}
-
-		for _, t := range other.Tables {
-			// A first start follows the source's start, and needs one. Later only the rule's from counts.
-			atFirstStart := other.Source.Start == config.StartSnapshot && t.From != config.StartLatest
-			later := other.Source.Start == "" && t.From == config.StartSnapshot
-			if atFirstStart || later {
-				names = append(names, setup.NameOf(t.Table))
-			}
-		}
-	}
-	return names
-}
-
 // WatchOverlaps keeps the results of CheckOverlaps among the warnings of each source's status, until ctx ends. Call it
 // after the last Add.
 func (r *Reloader) WatchOverlaps(ctx context.Context) {

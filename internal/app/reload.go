@@ -24,6 +24,7 @@ import (
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/checks"
 	"outbox-relay/internal/readback/audit"
+	"outbox-relay/internal/table/gaps"
 	"outbox-relay/relay"
 	"outbox-relay/relay/preflight"
 )
@@ -42,6 +43,8 @@ const reloadCheckTimeout = 2 * time.Minute
 // Reloader applies a changed configuration to the relays of a process. It checks the new rules of all sources before it
 // replaces any relay, so a mistake in the file leaves every relay running as it was.
 type Reloader struct {
+	reloadedCfg atomic.Pointer[config.Config] // see setup.RunOptions.Reloaded
+
 	startCfg *config.Config // the configuration with which the process started
 	log      *slog.Logger
 	level    *slog.LevelVar
@@ -95,11 +98,11 @@ func NewReloader(cfg *config.Config, log *slog.Logger, level *slog.LevelVar, reg
 // Add returns the runner of one source. Call it for each of Config.Each in order, before the first Reload.
 func (r *Reloader) Add(source *config.Config, flags setup.RunOptions, log *slog.Logger) *Runner {
 	flags.Member, flags.Audits = r.leases.Add(flags.Identity(source).Name), r.audits
+	flags.Reloaded = &r.reloadedCfg
 	runner := &Runner{
 		cfg: source, flags: flags, log: log, reloading: &r.inProgress, reloadError: &r.failure,
 		reportRevert: func(err error) { r.reportFailure(log, err) },
 	}
-	runner.takenOver = func() []string { return takenOver(runner.config(), r.sources()) }
 	if flags.Sink == setup.SinkKafka {
 		runner.location = setup.AbsoluteLocation(source)
 	}
@@ -145,15 +148,8 @@ func (r *Reloader) Reload(ctx context.Context, load func() (*config.Config, erro
 
 	// Clear the last failure first, because a runner that reverts to its old rules stores a new failure.
 	r.failure.Store(nil)
-	var wg sync.WaitGroup
-	for _, runner := range r.runners {
-		if source := changed[runner]; source != nil {
-			wg.Go(func() { runner.replace(source) })
-		} else {
-			wg.Go(func() { runner.retryHalt(ctx) })
-		}
-	}
-	wg.Wait()
+	r.reloadedCfg.Store(cfg)
+	r.apply(ctx, changed)
 	select {
 	case r.reloaded <- struct{}{}:
 	default:
@@ -171,6 +167,29 @@ func (r *Reloader) Reload(ctx context.Context, load func() (*config.Config, erro
 		return errors.New(failure.Line())
 	}
 	return nil
+}
+
+// apply replaces the relays whose rules have changed, and has the others retry their halts. The relays that gain a
+// table come last, so that a rule which moves between two sources is not published by both at once.
+func (r *Reloader) apply(ctx context.Context, changed map[*Runner]*config.Config) {
+	var others, replaced sync.WaitGroup
+	var later []*Runner
+	for _, runner := range r.runners {
+		switch source := changed[runner]; {
+		case source == nil:
+			others.Go(func() { runner.retryHalt(ctx) })
+		case len(gaps.Outside(setup.NamesOf(source), setup.NamesOf(runner.config()))) > 0:
+			later = append(later, runner)
+		default:
+			replaced.Go(func() { runner.replace(source) })
+		}
+	}
+	replaced.Wait()
+
+	for _, runner := range later {
+		others.Go(func() { runner.replace(changed[runner]) })
+	}
+	others.Wait()
 }
 
 // reportFailure logs and counts a failed reload, and keeps the error for the status.

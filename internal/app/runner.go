@@ -39,7 +39,6 @@ type Runner struct {
 	overlaps     atomic.Pointer[[]problem.Problem] // warnings about tables that other sources read too
 	misfits      atomic.Pointer[[]problem.Problem] // the tables that do not fit; see wireTableChecksLocked
 	tableCount   atomic.Int64                      // how many tables the rules match
-	takenOver    func() []string                   // see wiring.Relay.TakenOver
 
 	certificates atomic.Value // the setup.SectionCertificates that WatchCertificates found last
 
@@ -76,7 +75,6 @@ func (r *Runner) openLocked() error {
 		return err
 	}
 	o.Previous = r.relay
-	o.Wiring.TakenOver = r.takenOver
 	r.wireRenamesLocked(&o)
 	r.wireTableCountLocked(&o)
 	r.wireTableChecksLocked(&o)

@@ -92,6 +92,8 @@ func RelayOptions(
 		o.ReviewIDs = func(ctx context.Context, table string, before, row checkpoint.HighestID) *problem.Problem {
 			return start.ReviewIDs(ctx, cfg, table, before, row)
 		}
+		o.Wiring.Gaps = inspect.Gaps{Config: cfg, Flags: flags, Log: log}
+		o.Omitted = func(ctx context.Context) *loss.Loss { return start.Omitted(ctx, cfg, flags) }
 		o.RaiseIDs = start.RaiseStep
 		wireStandby(&o, cfg, flags)
 		wireAudit(&o, cfg, flags)
@@ -157,7 +159,6 @@ func wireKafka(o *relay.Options, cfg *config.Config, store *checkpoint.Store, tr
 		return setup.DeadLetterACLs(ctx, cfg, rule)
 	}
 	o.Wiring.StandIns = inspect.NewVersionReader(cfg)
-	o.Omitted = func(ctx context.Context) *loss.Loss { return start.Omitted(ctx, cfg) }
 	wireMarking(o, cfg)
 	o.Isolation = isolationOptions(cfg)
 	o.RuleHistory = inspect.RuleHistory(cfg)

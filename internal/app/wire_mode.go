@@ -104,11 +104,6 @@ func wirePolling(o *relay.Options, cfg *config.Config, flags setup.RunOptions) {
 		}
 	}
 
-	o.Wiring.PendingWithoutRule = func(ctx context.Context, c *checkpoint.Checkpoint) (map[string]time.Time, error) {
-		removed := *cfg
-		removed.Tables = setup.RemovedRules(cfg, c) // only those rules know which rows are pending
-		return pendingrows.FindPending(ctx, setup.PollOptions(&removed, log))
-	}
 	o.SharedStore = true // the progress is in the tables
 	o.FirstPosition = func(context.Context) (*gtid.Set, error) {
 		if cfg.Source.Start == "" {

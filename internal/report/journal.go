@@ -241,7 +241,9 @@ func (in *incident) wasMeasured(st *relay.Status, list []problem.Problem) bool {
 	if in.Code == problem.CheckpointFailing && !st.Ready && !st.Checkpoint.SavedAt.After(in.lastListed) {
 		return false
 	}
-	return runsChecks && !slices.Contains(st.Checking, in.Code)
+	// After a change of rules, the rows of a stall may yet turn out to be a possible loss.
+	mayBeLoss := in.Blocks && slices.Contains(st.Checking, problem.PossibleLoss)
+	return runsChecks && !mayBeLoss && !slices.Contains(st.Checking, in.Code)
 }
 
 // continuesAs reports whether p, which has appeared in place of the incident's problem, is the same incident. An id

@@ -12,6 +12,7 @@ import (
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/problem/rowlist"
+	"outbox-relay/internal/table/gaps"
 )
 
 // Relay is the type of relay.Options.Wiring. Each field may have its zero value.
@@ -26,12 +27,8 @@ type Relay struct {
 	Eras func(*checkpoint.Checkpoint) []cleanup.RulePeriod
 	// Topics are those of Options.TopicIDs.
 	Topics Topics
-	// TakenOver returns the tables and patterns that other sources of the process publish from the same server,
-	// beginning with a snapshot. It does not block.
-	TakenOver func() []string
-	// PendingWithoutRule is pendingrows.FindPending for the polled tables of a checkpoint that no rule covers any more. It
-	// blocks for the network.
-	PendingWithoutRule func(context.Context, *checkpoint.Checkpoint) (map[string]time.Time, error)
+	// Gaps examines what a start or a change of rules leaves out.
+	Gaps Gaps
 	// PeekStore stands in for Options.PeekCheckpoint if source.start repeats the binlog. A standby then only warns of
 	// an empty store, and still takes over.
 	PeekStore func(context.Context) error
@@ -46,6 +43,18 @@ type Relay struct {
 	StoreInKafka bool
 	// Brokers are the addresses in kafka.brokers, which the status displays.
 	Brokers []string
+}
+
+// Gaps supplies the facts on which package gaps decides. The methods with a context block for the network.
+type Gaps interface {
+	// Elsewhere, Narrowed and Offered return the fields of a gaps.Change for a session that continues from c.
+	Elsewhere() []string
+	Narrowed(c *checkpoint.Checkpoint) []string
+	Offered(ctx context.Context) ([]checkpoint.Gap, error)
+	// Inherit carries out gaps.Plan.Inherited. c must have its new rule history.
+	Inherit(ctx context.Context, c *checkpoint.Checkpoint, inherited []checkpoint.Gap) error
+	// Examine looks for the rows of a gap. It returns an error only if a later attempt may succeed.
+	Examine(ctx context.Context, gap checkpoint.Gap) (gaps.Evidence, error)
 }
 
 // SomeBrokersError is an error of Options.Probe which means that Kafka responds, but that a broker which the relay

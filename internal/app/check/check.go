@@ -52,11 +52,13 @@ func Run(ctx context.Context, cfg *config.Config, f setup.RunOptions) (*prefligh
 	if passed(checks.Source, checks.Login) {
 		report.Items = slices.Concat(report.Items,
 			checkDeleting(ctx, cfg, stored), checkTopicsOutlast(ctx, cfg, report.Items))
+		report.Items = withoutOrderOfEmptyTables(ctx, report.Items, cfg)
 		report.Items = withReview(ctx, report.Items, cfg, f, stored)
 		report.Items = withRowTopics(report.Items, sampleRowTopics(ctx, cfg, stored), stored)
 		report.Items = slices.Concat(report.Items,
 			checkAddedTables(ctx, cfg, f, stored), checkFirstSnapshot(ctx, cfg, stored),
-			checkRuleEdits(ctx, cfg, stored, passed(checks.Kafka, checks.Brokers)))
+			checkDeletedBeforeSnapshot(ctx, cfg, f, stored),
+			checkRuleEdits(ctx, cfg, f, stored, passed(checks.Kafka, checks.Brokers)))
 		if cfg.Source.Polls() {
 			for _, item := range checkVanishedRows(ctx, cfg) {
 				report.Items = withItem(report.Items, item)

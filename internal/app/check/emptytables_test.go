@@ -80,7 +80,7 @@ func TestCheckKnowsATableThatKeepsNoRows(t *testing.T) {
 			"a list to a pattern": {rules("d.gone"), rules("d.g%"), ""},
 		} {
 			var got []string
-			for _, item := range checkRuleEdits(t.Context(), c.after, ranWith(t, c.before), false) {
+			for _, item := range checkRuleEdits(t.Context(), c.after, setup.RunOptions{}, ranWith(t, c.before), false) {
 				got = append(got, string(item.State)+": "+item.Detail)
 			}
 			if len(got) != min(len(c.want), 1) || !strings.Contains(strings.Join(got, ""), c.want) {

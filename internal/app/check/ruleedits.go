@@ -15,6 +15,7 @@ import (
 	"outbox-relay/internal/kafka/recordsize"
 	"outbox-relay/internal/problem/checks"
 	"outbox-relay/internal/readback/outboxread"
+	"outbox-relay/internal/table/gaps"
 	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/relay/preflight"
 	"outbox-relay/router"
@@ -37,7 +38,7 @@ const (
 // checkRuleEdits describes what the rules of cfg would change in the records of recent rows. stored may be nil. Unless
 // kafkaResponds is set, the numbers of partitions are treated as unknown.
 func checkRuleEdits(
-	ctx context.Context, cfg *config.Config, stored *checkpoint.Checkpoint, kafkaResponds bool,
+	ctx context.Context, cfg *config.Config, f setup.RunOptions, stored *checkpoint.Checkpoint, kafkaResponds bool,
 ) (items []preflight.Item) {
 	if stored == nil {
 		return nil
@@ -45,8 +46,9 @@ func checkRuleEdits(
 	ctx, cancel := context.WithTimeout(ctx, compareTimeout)
 	defer cancel()
 
+	notMoved := gaps.Outside(stored.Tables, inspect.Gaps{Config: cfg, Flags: f}.Elsewhere())
 	items = areaRules.items(slices.Concat(
-		removedTables(ctx, cfg, stored), shorterRetentions(cfg, rulehistory.Decode(stored.RuleHistory))))
+		removedTables(ctx, cfg, notMoved), shorterRetentions(cfg, rulehistory.Decode(stored.RuleHistory))))
 
 	edits, err := inspect.FindRuleEdits(ctx, cfg, stored)
 	if err != nil {

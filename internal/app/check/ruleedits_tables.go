@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 
-	"outbox-relay/checkpoint"
 	"outbox-relay/config"
 	"outbox-relay/internal/app/inspect"
 	"outbox-relay/internal/app/setup"
@@ -18,10 +17,10 @@ import (
 
 // Two edits change no record, so comparing rows cannot show them: removing a table's rules, and shortening a retention.
 
-// removedTables warns of the tables that the checkpoint's rules cover and those of cfg do not. That is also how tenants
+// removedTables warns of the tables that the previous rules cover and those of cfg do not. That is also how tenants
 // lose rows while their tables are renamed one by one. A table that was dropped or renamed gets no warning.
-func removedTables(ctx context.Context, cfg *config.Config, stored *checkpoint.Checkpoint) (results []checks.Result) {
-	for _, name := range stored.Tables {
+func removedTables(ctx context.Context, cfg *config.Config, previous []string) (results []checks.Result) {
+	for _, name := range previous {
 		table, err := router.ParseTableName(name)
 		if err != nil || slices.Contains(setup.NamesOf(cfg), name) {
 			continue
@@ -33,8 +32,8 @@ func removedTables(ctx context.Context, cfg *config.Config, stored *checkpoint.C
 		} else if len(left) > 0 {
 			what := fmt.Sprintf("removing this rule leaves %s without a rule, such as %s; this source will not publish "+
 				"their new rows", quote.Count(len(left), "table"), router.TableName(left[0]))
-			step := problem.Do("keep the rule if those tables are still written to or have yet to be renamed, unless " +
-				"another source takes them over; see docs/build/rules.md#removing-a-table")
+			step := problem.Do("keep the rule if those tables are still written to or have yet to be renamed; " +
+				"see docs/build/rules.md#removing-a-table")
 			results = append(results, checks.New(checks.Warning, "removed rule", name, what, step))
 		}
 	}

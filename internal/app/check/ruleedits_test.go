@@ -10,6 +10,7 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/app/inspect"
+	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/internal/testkit/sandbox"
 )
@@ -62,7 +63,7 @@ func TestAnEditIsTriedOnTheNewestRows(t *testing.T) {
 		stored.RuleHistory = history.Continue(t.Context(), stored, time.Now())
 
 		var got []string
-		for _, item := range checkRuleEdits(t.Context(), loadRule(t, source, c.edited), stored, false) {
+		for _, item := range checkRuleEdits(t.Context(), loadRule(t, source, c.edited), setup.RunOptions{}, stored, false) {
 			got = append(got, string(item.State)+": "+item.Detail)
 		}
 		if !slices.EqualFunc(got, c.want, strings.Contains) {
@@ -83,7 +84,7 @@ func TestUneditedRulesNeedNoServer(t *testing.T) {
 	for name, stored := range map[string]*checkpoint.Checkpoint{
 		"no checkpoint": nil, "no history": {}, "the same rules": unedited,
 	} {
-		if items := checkRuleEdits(t.Context(), cfg, stored, false); len(items) > 0 {
+		if items := checkRuleEdits(t.Context(), cfg, setup.RunOptions{}, stored, false); len(items) > 0 {
 			t.Errorf("%s: got %+v", name, items)
 		}
 	}

@@ -24,14 +24,7 @@ const checkLookBack, checkPatience = time.Hour, 5 * time.Second
 func checkVanishedRows(ctx context.Context, cfg *config.Config) []preflight.Item {
 	// The application's own worker may still be running, and delete each row as soon as it is published.
 	lasting := func(*event.Table) bool { return false }
-	// If the primary refuses the account, a search of all addresses would wait for a replica to become writable.
-	writable := setup.PrimaryOf(cfg).Writable(ctx)
-	if len(writable) == 0 {
-		return nil
-	}
-	onPrimary := *cfg
-	onPrimary.Source.Addresses = []string{writable[0].Address}
-	found, _ := FindVanished(ctx, &onPrimary, time.Now().Add(-checkLookBack), checkPatience, lasting)
+	found := searchOnPrimary(ctx, cfg, &pendingrows.VanishedSearch{Lasting: lasting}, time.Now().Add(-checkLookBack))
 	if found.Rows == 0 {
 		return nil
 	}
@@ -41,18 +34,38 @@ func checkVanishedRows(ctx context.Context, cfg *config.Config) []preflight.Item
 			"outbox-relay replay --set source.mode=binlog --since <time>")))}
 }
 
+// searchOnPrimary returns what a search finds within checkPatience. Other checks report its errors.
+func searchOnPrimary(
+	ctx context.Context, cfg *config.Config, search *pendingrows.VanishedSearch, since time.Time,
+) pendingrows.Vanished {
+	// If the primary refuses the account, a search of all addresses would wait for a replica to become writable.
+	writable := setup.PrimaryOf(cfg).Writable(ctx)
+	if len(writable) == 0 || len(cfg.Tables) == 0 {
+		return pendingrows.Vanished{}
+	}
+	onPrimary := *cfg
+	onPrimary.Source.Addresses = []string{writable[0].Address}
+	found, _ := searchBackwards(ctx, &onPrimary, search, since, checkPatience)
+	return found
+}
+
 // FindVanished reads ever older parts of the binlog, until one has such rows or patience ends. The latter is an error
 // only during the first part.
 func FindVanished(
 	ctx context.Context, cfg *config.Config, since time.Time, patience time.Duration, lasting func(*event.Table) bool,
 ) (pendingrows.Vanished, error) {
+	return searchBackwards(ctx, cfg, &pendingrows.VanishedSearch{Lasting: lasting}, since, patience)
+}
+
+// searchBackwards implements FindVanished for any search. It sets the search's router.
+func searchBackwards(
+	ctx context.Context, cfg *config.Config, search *pendingrows.VanishedSearch, since time.Time, patience time.Duration,
+) (_ pendingrows.Vanished, err error) {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
-	rules, err := router.New(setup.Routes(cfg))
-	if err != nil {
+	if search.Router, err = router.New(setup.Routes(cfg)); err != nil {
 		return pendingrows.Vanished{}, err
 	}
-	search := &pendingrows.VanishedSearch{Router: rules, Lasting: lasting}
 	const firstPart, growth = time.Minute, 60
 	const clockAhead = 7 * 24 * time.Hour
 	now := time.Now()

@@ -123,7 +123,7 @@ func (m *Move) Checkpoint() *checkpoint.Checkpoint {
 		Name: m.Config.Name, GTIDSet: m.To, Instance: SetByOperator, Time: time.Now(),
 		Tables: old.Tables, SourceUUID: old.SourceUUID, Paused: old.Paused, Marking: old.Marking,
 		Servers:      binlog.ServersAfterMove(old.Servers, m.Server, m.To),
-		KafkaCluster: old.KafkaCluster, Origin: old.Origin, Retired: old.Retired,
+		KafkaCluster: old.KafkaCluster, Origin: old.Origin, Retired: old.Retired, Gaps: old.Gaps,
 		Audit: old.Audit, TopicIDs: old.TopicIDs, TopicOffsets: old.TopicOffsets,
 		FencingToken: old.FencingToken + 1, // an instance that was frozen during a save must not undo this
 	}

@@ -13,7 +13,6 @@ import (
 	"outbox-relay/internal/mysql/primary"
 	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/table/rulehistory"
-	"outbox-relay/router"
 )
 
 // MarkRules returns each rule with its after_publish setting.
@@ -61,17 +60,6 @@ func EarlierMarkRules(c *checkpoint.Checkpoint) (earlier []afterpublish.EarlierR
 		since = until
 	}
 	return earlier
-}
-
-// RemovedRules returns those of a checkpoint's last rules whose tables have no rule in cfg.
-func RemovedRules(cfg *config.Config, c *checkpoint.Checkpoint) []config.Table {
-	history := rulehistory.Decode(c.RuleHistory)
-	if history == nil || len(history.Periods) == 0 {
-		return nil
-	}
-	return slices.DeleteFunc(RestoredRules(history.Periods[len(history.Periods)-1].Rules), func(t config.Table) bool {
-		return router.Watches(NamesOf(cfg), NameOf(t.Table))
-	})
 }
 
 // Eras returns the configured rules and those that a checkpoint remembers, newest first. Its last ones count until now.

@@ -3,7 +3,9 @@ package setup
 import (
 	"io"
 	"os"
+	"slices"
 	"strings"
+	"sync/atomic"
 
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
@@ -37,6 +39,8 @@ type RunOptions struct {
 
 	// Process is the configuration of the whole process, with all of its sources. It is nil with only one source.
 	Process *config.Config
+	// Reloaded has the configuration that has replaced Process at the last reload. It is nil outside a running relay.
+	Reloaded *atomic.Pointer[config.Config]
 
 	// The running process sets these.
 	Store  *checkpoint.Store // the open store, which outlives a reload; nil if there are no reloads
@@ -116,4 +120,15 @@ func (f RunOptions) CheckMode(cfg *config.Config, c *checkpoint.Checkpoint) erro
 		ConfigError("this relay has been reading the binlog, and polling would publish its unmarked rows again"),
 		problem.Run(problem.Fix, "set source.mode to binlog, or stop all its instances and run",
 			f.CompleteAdvice("outbox-relay switch-mode poll")))
+}
+
+// Sources returns the present configuration of each source of the process, or nil if there is only one source.
+func (f RunOptions) Sources() []*config.Config {
+	switch {
+	case f.Process == nil:
+		return nil
+	case f.Reloaded != nil && f.Reloaded.Load() != nil:
+		return slices.Clone(f.Reloaded.Load().Each())
+	}
+	return slices.Clone(f.Process.Each())
 }

@@ -7,6 +7,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/config"
+	"outbox-relay/internal/app/inspect"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/problem/loss"
@@ -20,27 +21,28 @@ func Skips(cfg *config.Config) bool {
 }
 
 // Omitted returns the possible loss of a start without a checkpoint, or nil if it leaves out nothing.
-func Omitted(ctx context.Context, cfg *config.Config) *loss.Loss {
+func Omitted(ctx context.Context, cfg *config.Config, f setup.RunOptions) *loss.Loss {
+	tables := inspect.Gaps{Config: cfg, Flags: f}.NotInherited(ctx, setup.NamesOf(cfg))
 	if Skips(cfg) {
-		return omittedRows(ctx, cfg, "existing rows", true)
+		return omittedRows(ctx, cfg, tables, "existing rows", true)
 	}
 	if cfg.Source.Polls() || cfg.Source.Start != config.StartEarliest {
 		return nil
 	}
 	first, err := setup.PositionAt(ctx, cfg, config.StartEarliest, nil)
 	purged := err != nil || !first.IsEmpty() && first.Origin().File != 1
-	return omittedRows(ctx, cfg, "any rows older than the binlog", purged)
+	return omittedRows(ctx, cfg, tables, "any rows older than the binlog", purged)
 }
 
 // omittedRows returns the possible loss of some rows, or nil if the tables have had none. Unless purged is set, the
 // start leaves out nothing of a table that is younger than the binlog.
-func omittedRows(ctx context.Context, cfg *config.Config, rows string, purged bool) *loss.Loss {
+func omittedRows(ctx context.Context, cfg *config.Config, tables []string, rows string, purged bool) *loss.Loss {
 	found := &loss.Loss{
 		Reason: loss.StartLatest,
 		Detail: fmt.Sprintf("there was no checkpoint, and source.start: %s left out %s", cfg.Source.Start, rows),
 	}
 	found.To, _ = timearg.Parse(cfg.Source.Start, time.Now()) // zero unless it is an age
-	names, err := setup.TablesNow(ctx, cfg, setup.Login(cfg), setup.NamesOf(cfg))
+	names, err := setup.TablesNow(ctx, cfg, setup.Login(cfg), tables)
 	if err == nil {
 		err = setup.OnSource(ctx, cfg, func(c *binlog.Conn, l binlog.Login) (err error) {
 			var logged time.Time

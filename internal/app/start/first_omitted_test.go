@@ -32,7 +32,7 @@ tables: [{table: "`+db+`.%", topic: t}]
 	want := func(start string, purged bool, tables []string) {
 		t.Helper()
 		cfg.Source.Start = start
-		l := omittedRows(t.Context(), cfg, "rows", purged)
+		l := omittedRows(t.Context(), cfg, setup.NamesOf(cfg), "rows", purged)
 		if (l == nil) != (tables == nil) || l != nil && !slices.Equal(slices.Sorted(slices.Values(l.Tables)), tables) {
 			t.Errorf("%s, purged %t: the possible loss is %+v, want the tables %v", start, purged, l, tables)
 		}
@@ -47,7 +47,7 @@ tables: [{table: "`+db+`.%", topic: t}]
 	want("latest", purged, used)
 	want("earliest", purged, used)
 	want("earliest", !purged, nil) // the binlog is older than the tables
-	if cfg.Source.Start = "snapshot"; Omitted(t.Context(), cfg) != nil {
+	if cfg.Source.Start = "snapshot"; Omitted(t.Context(), cfg, setup.RunOptions{}) != nil {
 		t.Error("a snapshot is a possible loss")
 	}
 	counted := db + ".counted" // as an emptied table looks after a restart

@@ -13,6 +13,7 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
+	"outbox-relay/internal/app/inspect"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/problem"
@@ -42,6 +43,10 @@ func Review(
 	ctx, cancel := context.WithTimeout(ctx, reviewTimeout)
 	defer cancel()
 	if first {
+		// Kafka has the records of a moved rule, because the other source has published them.
+		if names := setup.NamesOf(cfg); len(inspect.Gaps{Config: cfg, Flags: f}.NotInherited(ctx, names)) < len(names) {
+			return nil
+		}
 		server := sync.OnceValue(func() *binlog.Server { return reviewedServer(ctx, cfg, f) })
 		return lostCheckpoint(ctx, cfg, f.Process, server, c.GTIDSet)
 	}

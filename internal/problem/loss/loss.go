@@ -28,7 +28,8 @@ const (
 	OtherServer    Reason = "other_server"    // the relay continued on an unrelated server
 	Unlogged       Reason = "unlogged"        // a server's binlog was off, or left out a watched table
 	StartLatest    Reason = "start_latest"    // a start without a checkpoint did not publish the existing rows
-	UnwatchedTable Reason = "unwatched_table" // the checkpoint has a table for which this instance has no rule
+	BeforeSnapshot Reason = "before_snapshot" // rows were deleted before a snapshot could read them
+	UnwatchedTable Reason = "unwatched_table" // rows lost their rule before they were published
 	KafkaTruncated Reason = "kafka_truncated" // a partition lost acknowledged records, or its topic was re-created
 	KafkaCluster   Reason = "kafka_cluster"   // the configured brokers belong to a different cluster than before
 	KafkaMarker    Reason = "kafka_marker"    // a broker may have dropped the commit marker of a Kafka transaction
@@ -38,7 +39,7 @@ const (
 
 // Reasons lists every Reason.
 var Reasons = []Reason{
-	Purged, Skipped, BinlogReset, OtherServer, Unlogged, StartLatest, UnwatchedTable,
+	Purged, Skipped, BinlogReset, OtherServer, Unlogged, StartLatest, BeforeSnapshot, UnwatchedTable,
 	KafkaTruncated, KafkaCluster, KafkaMarker, Audit, Unaudited,
 }
 

@@ -54,7 +54,8 @@ func (j *joiner) isFromExistingPublisher(e, record *entry) bool {
 	// A trace only shows where the record is, so an equal key or an equal value is enough. The row must be from before the
 	// relay's start. If it is too close to the start to tell, the record must also have no position header.
 	precedesRelay := e.mayPrecedeStart() && (byOtherPublisher || e.historyCoverage != rulehistory.AroundStart)
-	return j.isTrace() && precedesRelay && (sameKey || sameValue)
+	// The same goes for a row that a snapshot could not see, which must not be published a second time.
+	return (j.isTrace() || j.isForSnapshotLoss() && byOtherPublisher) && precedesRelay && (sameKey || sameValue)
 }
 
 // mayHaveRecordWithoutID reports whether the existing publisher may have published row e to topic t in a record that

@@ -180,7 +180,9 @@ func (b *recordBuilder) buildExpected(ctx context.Context, row *outboxread.Row, 
 	if err := b.buildForPeriods(ctx, row, d); err != nil {
 		return err
 	}
-	return b.addPlainRecords(ctx, row, d)
+	err := b.addPlainRecords(ctx, row, d)
+	b.addExistingPublishersRecord(d)
+	return err
 }
 
 // buildForPeriods fills d with a row's record under each version of the rules, and with the flags that the rule history
@@ -202,7 +204,15 @@ func (b *recordBuilder) buildForPeriods(ctx context.Context, row *outboxread.Row
 
 	// A row that is still waiting to be polled can only be published under today's rules.
 	isPending := b.isPolling() && !row.FromBinlog && row.State == outboxread.Unmarked
-	if b.ruleHistory.history == nil || isPending {
+	if b.ruleHistory.history == nil {
+		return err
+	}
+	// The exception is a row that they ignore, and that was already waiting under earlier rules.
+	var waited rulehistory.PeriodSet
+	if err == nil && (!isPending || d.routing.has(matchesNoRule)) {
+		waited = b.waitingPeriods(row)
+	}
+	if isPending && waited == 0 {
 		return err
 	}
 
@@ -212,6 +222,7 @@ func (b *recordBuilder) buildForPeriods(ctx context.Context, row *outboxread.Row
 	if location.ExpectedPeriods == 0 {
 		location.ExpectedPeriods = configuredPeriod
 	}
+	location.ExpectedPeriods |= waited
 
 	// The audit ignores an INSERT from before the relay began to publish its table. The rows that the audit reads from a
 	// table are always new, whatever their time column says.
@@ -255,6 +266,7 @@ func (b *recordBuilder) buildForPeriods(ctx context.Context, row *outboxread.Row
 		d.history |= cannotBeRebuilt
 	}
 
+	d.state &^= factIf(awaitsPolling, waited != 0)
 	b.ruleHistory.hasRowBeforeSnapshot = b.ruleHistory.hasRowBeforeSnapshot ||
 		location.Coverage == rulehistory.BeforeSnapshot
 	d.expectedPeriods, d.historyCoverage = location.ExpectedPeriods, location.Coverage

@@ -26,7 +26,7 @@ type lossScope struct {
 	lossListsRows bool // the loss lists the ids of its rows
 	idWasReused   bool // the row has a listed id, but was committed after the loss, so it is a different row
 
-	lossIsElsewhere           bool // the loss affects only other tables or topics
+	lossIsElsewhere           bool // the loss affects only other tables or topics, or only deleted rows
 	isAbsentWithoutTruncation bool // the loss is a truncation of any topic, and the row is not meant to be in Kafka
 	isOutsideLoss             bool // the row is known to be from before or after the loss
 	absenceMayBeExpected      bool // the record may be absent for another reason, such as retention
@@ -84,7 +84,8 @@ func (j *joiner) lossScopeOf(e *entry, found Status) lossScope {
 		// commitMillis is 0 unless the row's INSERT was read from the binlog. Without it, reuse cannot be detected.
 		s.idWasReused = e.commitMillis != 0 && l.EndedBefore(time.UnixMilli(e.commitMillis).Add(-auditClockMargin))
 	case found != Delivered:
-		s.lossIsElsewhere = !lossIncludesTable(*l, j.tables.list[e.table].parsed) || !j.lossIncludesTopic(e)
+		s.lossIsElsewhere = !lossIncludesTable(*l, j.tables.list[e.table].parsed) || !j.lossIncludesTopic(e) ||
+			j.isForSnapshotLoss() && !e.wasDeletedBeforeStart()
 		s.isAbsentWithoutTruncation = j.isForTruncation() && j.isAbsentWithoutTruncation(e)
 		s.isOutsideLoss = j.isOutsideLoss(e)
 		s.absenceMayBeExpected = e.joined.has(absenceMayBeExpected)

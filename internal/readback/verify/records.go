@@ -207,6 +207,9 @@ func (r *recordReader) recordAdder(ctx context.Context, topic int32) kafkaread.V
 		e := r.builder.hasher.entryOf(&rec)
 		// If the record has no position header, the topic notes that another publisher writes to it.
 		t.trackOtherPublisher(&e)
+		if e.origin == 0 && r.isForSnapshotLoss() {
+			e.dropHeaders() // see addExistingPublishersRecord
+		}
 		e.kind, e.detail, e.topic, e.kafkaMillis, e.at = what, detail, topic, rec.TimestampMillis,
 			recordLocation{topic, n, m.Offset}
 		e.provenance |= factIf(wasPublishedByRelay, r.audit == nil && !isReplayed(&rec))

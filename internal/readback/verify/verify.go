@@ -110,6 +110,9 @@ type Request struct {
 	// then reported as missing if it may be part of the loss, and is otherwise left out of the report. A loss without an
 	// ID need not be in the checkpoint.
 	Loss *loss.Loss
+	// OnlyIfRowsWereDeleted ends the comparison with ErrNoDeletedRows, before Kafka is read, if the binlog has no deleted
+	// row from before the relay began to publish its table.
+	OnlyIfRowsWereDeleted bool
 	// StopsAtFirstRecord stops reading Kafka once each row has an equal record with its id. Report.Duplicates and
 	// Finding.Copies may then be too low.
 	StopsAtFirstRecord bool

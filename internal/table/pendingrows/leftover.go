@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/checks"
 	"outbox-relay/internal/support/backoff"
@@ -79,19 +80,39 @@ func FindPassed(ctx context.Context, o Options, pause time.Duration) (tables []b
 }
 
 // FindPending returns the tables that have a pending row, with the time at which the first such row was written. The
-// time is zero if it is unknown. After an error, the result has the tables that were examined until then.
-func FindPending(ctx context.Context, o Options) (map[string]time.Time, error) {
-	found := map[string]time.Time{}
-	return found, o.eachLayout(ctx, func(c *conn, l *layout) error {
-		rows, err := o.firstPendingOf(ctx, c, l)
-		if len(rows) > 0 {
-			found[l.Name.String()] = time.Time{}
-			if rows[0].age > 0 {
-				found[l.Name.String()] = time.Now().Add(-rows[0].age)
-			}
+// time is zero if it is unknown. unreadable has the tables that may exist, but that the account cannot search.
+func FindPending(ctx context.Context, o Options) (found map[string]time.Time, unreadable []string, _ error) {
+	c, err := o.connectReader(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	defer c.close()
+	names, err := o.tables(ctx, c)
+	if err != nil {
+		return nil, nil, err
+	}
+
+	found = map[string]time.Time{}
+	for _, name := range names {
+		var rows []dueRow
+		l, err := o.describe(ctx, c, name)
+		if err == nil {
+			rows, err = o.firstPendingOf(ctx, c, l)
 		}
-		return err
-	})
+
+		switch {
+		case mysqlconn.TableMissing(err):
+		case err != nil && c.Ping() != nil: // the connection has failed, which says nothing about the table
+			return nil, nil, err
+		case err != nil:
+			unreadable = append(unreadable, name.String())
+		case len(rows) > 0 && rows[0].age > 0:
+			found[name.String()] = time.Now().Add(-rows[0].age)
+		case len(rows) > 0:
+			found[name.String()] = time.Time{}
+		}
+	}
+	return found, unreadable, nil
 }
 
 // firstPendingRows returns the first pending row of each table that has one. It leaves out the tables whose published

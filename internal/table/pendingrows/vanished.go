@@ -48,7 +48,9 @@ type VanishedSearch struct {
 	// Lasting reports whether a table's rows normally stay for a while after they are published. Only then does a DELETE
 	// in a later transaction count, because otherwise it could be the publisher's own cleanup.
 	Lasting func(*event.Table) bool
-	Found   Vanished
+	// AnyDelete makes every deleted row count, however old it is. Lasting is then not used.
+	AnyDelete bool
+	Found     Vanished
 
 	seed                  maphash.Seed
 	inserts, olderInserts map[uint64]commitPoint // by keyOf; see recordInsert
@@ -109,13 +111,13 @@ func (s *VanishedSearch) recordInsert(row *binlog.Row, now commitPoint) {
 func (s *VanishedSearch) recordDelete(row *binlog.Row, now commitPoint) {
 	key, ok := s.keyOf(row)
 	born := cmp.Or(s.inserts[key], s.olderInserts[key])
-	if !ok || born == (commitPoint{}) {
+	if !s.AnyDelete && (!ok || born == (commitPoint{})) {
 		return
 	}
 
 	sameTransaction := born == now
-	soonAfter := !sameTransaction && now.micros-born.micros <= shortLife.Microseconds() && s.Lasting(row.Table)
-	if sameTransaction || soonAfter {
+	soonAfter := now.micros-born.micros <= shortLife.Microseconds()
+	if s.AnyDelete || sameTransaction || soonAfter && s.Lasting(row.Table) {
 		s.Found = Vanished{
 			Rows: s.Found.Rows + 1, Table: binlog.TableName{Schema: row.Table.Schema, Name: row.Table.Name},
 			At: time.UnixMicro(now.micros), Committed: !sameTransaction,

@@ -48,10 +48,13 @@ func FollowRenames(
 		// purged, their rows cannot be read again, which is a possible loss.
 		unread := gtid.Minus(c.GTIDSet, t.Read)
 		if !gtid.Intersect(unread, oldest).IsEmpty() {
+			since := from.String() + " was renamed to " + to.String() + ", and before its rule was changed"
+			if t.LeftBehind() {
+				since = to.String() + " lost its rule, and before it got a rule in this source"
+			}
 			c.Losses = c.Losses.Add(loss.Loss{
 				Reason: loss.Purged, From: time.UnixMicro(t.Micros), Tables: []string{to.String()},
-				Detail: "binlogs were purged after " + from.String() + " was renamed to " + to.String() +
-					", and before its rule was changed",
+				Detail: "binlogs were purged after " + since,
 			}, now)
 			t.Layout = nil // the purged transactions may have changed the table's columns
 		}

@@ -125,6 +125,8 @@ type Start struct {
 	Tables []string `json:"tables,omitempty"`
 	// Snapshots are the entries of Tables whose existing rows were all published by a snapshot.
 	Snapshots []string `json:"snapshots,omitempty"`
+	// Inherited are the tables and patterns that the relay has continued where another source stopped.
+	Inherited []string `json:"inherited,omitempty"`
 	// RanWithoutHistory is set if only the history begins here. The relay had already published the tables, but its
 	// checkpoint had no readable history, for example because an earlier release wrote the checkpoint.
 	RanWithoutHistory bool `json:"resumed,omitempty"`

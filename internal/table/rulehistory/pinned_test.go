@@ -17,20 +17,19 @@ func TestPinnedHistory(t *testing.T) {
 	pinned.JSON(t, pinned.Filled[storedHistory](), `
 		{"horizon":{"position":"","begun":[{"gtid":"s8","rows":9,"commit_micros":10}],"passed":11,"at":12},
 		"starts":[{"position":"","begun":[{"gtid":"s13","rows":14,"commit_micros":15}],"passed":16,"at":17,
-		"tables":["s18"],"snapshots":["s19"],"resumed":true,"polled":true,"planned":true,
-		"contents":{"s20":{"empty":true,"column":"s21","last":22,"pending":true,"first_pending":23}}}],
-		"move":{"position":"","begun":[{"gtid":"s24","rows":25,"commit_micros":26}],"passed":27,"at":28,
-		"tables":["s29"],"snapshots":["s30"],"resumed":true,"polled":true,"planned":true,
-		"contents":{"s31":{"empty":true,"column":"s32","last":33,"pending":true,"first_pending":34}}},
-		"skips":[{"position":"s35","table":"s36","id":"JQ==","topic":"s38","transactions":"","at":39}],
-		"permits":[{"transactions":"","since":40,"at":41,"limits":{"s42":{"bytes":43,"compression":"s44"}},
-		"until":45}],"renames":{"tables":[{"from":{"Schema":"s46","Name":"s47"},"to":{"Schema":"s48","Name":"s49"},
-		"fold_case":true,"gtid":"s50","micros":51,"replaced":true,"polled":true,"read":"","resume":"","layout":52,
+		"tables":["s18"],"snapshots":["s19"],"inherited":["s20"],"resumed":true,"polled":true,"planned":true,
+		"contents":{"s21":{"empty":true,"column":"s22","last":23,"pending":true,"first_pending":24}}}],
+		"move":{"position":"","begun":[{"gtid":"s25","rows":26,"commit_micros":27}],"passed":28,"at":29,
+		"tables":["s30"],"snapshots":["s31"],"inherited":["s32"],"resumed":true,"polled":true,"planned":true,
+		"contents":{"s33":{"empty":true,"column":"s34","last":35,"pending":true,"first_pending":36}}},
+		"skips":[{"position":"s37","table":"s38","id":"Jw==","topic":"s40","transactions":"","at":41}],
+		"permits":[{"transactions":"","since":42,"at":43,"limits":{"s44":{"bytes":45,"compression":"s46"}},
+		"until":47}],"renames":{"tables":[{"from":{"Schema":"s48","Name":"s49"},"to":{"Schema":"s50","Name":"s51"},
+		"fold_case":true,"gtid":"s52","micros":53,"replaced":true,"polled":true,"read":"","resume":"","layout":54,
 		"written":true,"dismissed":true,"passed":"","unread":"","caught_up":true,"followed":true}],
-		"columns":[{"table":"s53","from":"s54","to":"s55"}],"vacated":[{"Schema":"s56","Name":"s57"}]},
-		"retentions":[{"table":"s58","millis":59}],
-		"rules":[{"table":"s60","settings":61}],"periods":[{"rules":[62],"end":{"position":"",
-		"begun":[{"gtid":"s63","rows":64,"commit_micros":65}],"passed":66,"at":67}}]}`)
+		"columns":[{"table":"s55","from":"s56","to":"s57"}],"vacated":[{"Schema":"s58","Name":"s59"}]},
+		"retentions":[{"table":"s60","millis":61}],"rules":[{"table":"s62","settings":63}],"periods":[{"rules":[64],
+		"end":{"position":"","begun":[{"gtid":"s65","rows":66,"commit_micros":67}],"passed":68,"at":69}}]}`)
 	pinned.JSON(t, []any{storedHistory{}, storedPeriod{}, Rule{}, Boundary{}, Start{}, Content{}, Skip{}}, `
 		[{"rules":null,"periods":null},{"rules":null},{"table":"","settings":null},{"at":0},{"at":0},{},{"at":0}]`)
 	pinned.JSON(t, []any{Permit{}, Renames{}, TableRename{}, ColumnRename{}}, `

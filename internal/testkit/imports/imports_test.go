@@ -63,6 +63,7 @@ var rules = []rule{
 		"internal/mysql/mysqlsession", "internal/kafka/hold", "internal/kafka/stall", "internal/support/spool",
 		"internal/mysql/lease", "internal/resume", "internal/wiring", "internal/poisonrows",
 		"internal/table/rulehistory", "internal/table/rowdiff", "internal/mysql/ddl", "internal/problem/stored",
+		"internal/table/gaps",
 	}},
 	{name: "relay/kafka", imports: []string{
 		"router", "relay/kafka/produce", "internal/kafka/conn", "internal/kafka/txn", "internal/kafka/kafkaread",
@@ -117,7 +118,7 @@ var rules = []rule{
 	{name: "internal/app/edit", imports: componentsAnd("setup", "inspect", "start", "check")},
 	{name: "internal/app/operate", imports: componentsAnd("setup", "inspect", "start", "check", "edit")},
 	{name: "internal/app", imports: componentsAnd("*")},
-	{name: "internal/wiring", imports: []string{"checkpoint", "internal/poisonrows"}, pure: true},
+	{name: "internal/wiring", imports: []string{"checkpoint", "internal/poisonrows", "internal/table/gaps"}, pure: true},
 	{name: "internal/poisonrows", imports: []string{"binlog", "binlog/gtid", "router"}, pure: true},
 	{name: "internal/poisonrows/poisonread", imports: []string{
 		"binlog", "binlog/*", "router", "checkpoint", "internal/poisonrows", "internal/mysql/mysqlconn",
@@ -142,6 +143,7 @@ var rules = []rule{
 		"internal/mysql/mysqlsession",
 		"internal/mysql/mysqlconn", "internal/mysql/catalog", "internal/mysql/primary",
 	}},
+	{name: "internal/table/gaps", imports: []string{"binlog/gtid", "checkpoint", "router"}, pure: true},
 	{name: "internal/table/rulehistory", imports: []string{
 		"binlog", "binlog/*", "checkpoint", "router", "internal/mysql/ddl",
 	}, pure: true},
@@ -176,6 +178,7 @@ var rules = []rule{
 	{name: "internal/repair/fix", imports: []string{
 		"binlog/gtid", "router", "checkpoint", "config", "relay", "internal/report", "internal/readback/outboxread",
 		"internal/deadletter", "internal/readback/verify", "internal/problem/stored", "internal/poisonrows",
+		"internal/table/gaps",
 	}, pure: true},
 	{name: "internal/readback/audit", imports: []string{
 		"binlog", "binlog/*", "router", "checkpoint", "relay", "internal/readback/outboxread", "internal/readback/verify",
