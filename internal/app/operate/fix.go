@@ -44,6 +44,11 @@ func (s *FixSource) Checkpoint(ctx context.Context) (*checkpoint.Checkpoint, err
 	return setup.ReadCheckpoint(ctx, s.Config)
 }
 
+// Tables implements fix.Source.
+func (s *FixSource) Tables(ctx context.Context, pattern string) ([]string, error) {
+	return setup.TablesNow(ctx, s.Config, setup.Login(s.Config), []string{pattern})
+}
+
 // Compare implements fix.Source.
 func (s *FixSource) Compare(ctx context.Context, q verify.Request) (fix.Comparison, error) {
 	q.StopsAtFirstRecord = true // fix counts no duplicates

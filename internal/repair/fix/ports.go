@@ -43,6 +43,8 @@ type Source interface {
 	// WithLock calls work while it holds a lock. It fails without calling work if another fix of the source is running.
 	WithLock(ctx context.Context, work func() error) error
 	Checkpoint(ctx context.Context) (*checkpoint.Checkpoint, error)
+	// Tables returns the existing tables that match a pattern. A name that is no pattern is returned as it is.
+	Tables(ctx context.Context, pattern string) ([]string, error)
 	// Compare compares the rows that q selects with their records in Kafka. The caller must close the result.
 	Compare(ctx context.Context, q verify.Request) (Comparison, error)
 	// CompareLeftovers compares the rows that are due for deletion with Kafka. It covers one table, or all tables if table

@@ -8,7 +8,7 @@ import (
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/readback/verify"
 	"outbox-relay/internal/support/quote"
-	"outbox-relay/router"
+	"outbox-relay/internal/table/gaps"
 )
 
 // This file resolves the problems possible_loss and audit_unknown, which both mean that some committed rows may be
@@ -98,9 +98,17 @@ func (pr *problemRun) requireRules(ctx context.Context, l loss.Loss) error {
 	if err != nil {
 		return err
 	}
-	for _, table := range l.Tables {
-		if !router.Watches(c.Tables, table) {
-			return staysOpen("the relay has no rule for table "+quote.Terminal(table)+", so it does not publish its rows",
+	for _, name := range gaps.Outside(l.Tables, c.Tables) {
+		// A pattern need not come back if each of its tables has another rule.
+		tables, err := pr.Source.Tables(ctx, name)
+		if err != nil {
+			return err
+		}
+		if len(tables) == 0 { // the account may be unable to see them
+			tables = []string{name}
+		}
+		if left := gaps.Outside(tables, c.Tables); len(left) > 0 {
+			return staysOpen("the relay has no rule for table "+quote.Terminal(left[0])+", so it does not publish its rows",
 				pr.problem.Steps.Shown()...)
 		}
 	}
