@@ -91,6 +91,7 @@ func (a *cli) check(source string, topics []string, asJSON, all bool) error {
 		fmt.Fprintln(a.out, heading)
 	}
 
+	recommended = check.WithoutNeedlessCleanups(ctx, recommended)
 	overlaps, _ := app.CheckOverlaps(ctx, cfg.Each()) // check.Run reports a source that does not respond
 	for i, one := range asked {
 		report, err := check.Run(ctx, one, a.adviceFor(cfg, one))
