@@ -21,6 +21,8 @@ func TestStatusWaitsForTheRelayAndExplainsAHalt(t *testing.T) {
 	mysqlExec(t, sandbox.SharedMySQL(t), "INSERT INTO "+s.table+" VALUES (NULL, 'a', NULL, 'e', '{}')")
 	s.awaitReadyz(r, 503, "halted")
 	out := s.exits(1, "status")
+	release, _ := buildVersion()
+	holds(t, out, []string{"\nversion      " + release + "\n"})
 	halt := regexp.MustCompile(`(?s)\n\w{8} +Halted at .*\n  fix .*\n  give up .*\n +outbox-relay fix \w{8} --give-up`).
 		FindString(out)
 	if halt == "" || regexp.MustCompile(`.{121}`).MatchString(halt) {

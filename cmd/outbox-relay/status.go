@@ -153,6 +153,9 @@ func printStatus(w io.Writer, s *relay.Status, now time.Time) error {
 	display.Problems(&b, list)
 	line := display.Labelled(&b, 0, 12)
 	line("relay", "%s (%s), up %s", s.Name, s.Instance, spanSince(now, s.StartedAt))
+	if s.Version != "" {
+		line("version", "%s", s.Version)
+	}
 	line("role", "%s", report.Role(s))
 	switch {
 	case s.Ready:

@@ -121,7 +121,7 @@ func handler(o Options, a access, h *history) http.Handler {
 		e.SetEscapeHTML(false)
 		e.SetIndent("", "  ")
 		if o.Name == "" {
-			_ = e.Encode(o.Relays[0].Status()) // the client is gone
+			_ = e.Encode(overview(o).Sources[0]) // the client is gone
 		} else {
 			_ = e.Encode(overview(o))
 		}
@@ -142,6 +142,7 @@ func overview(o Options) relay.Overview {
 	v := relay.Overview{Name: o.Name, Ready: true}
 	for _, r := range o.Relays {
 		s := r.Status()
+		s.Version = o.Version
 		v.Sources = append(v.Sources, s)
 		v.Ready = v.Ready && s.Ready
 	}
