@@ -123,8 +123,9 @@ func (d *batches) visitRecords(u *cursor, b *batch, visit Visit) error {
 		for i := range d.headers {
 			m.Headers = append(m.Headers, &d.headers[i])
 		}
+		m.BlockTimestamp = time.Time{} // see HasAppendTime
 		if b.attributes&logAppendTime != 0 {
-			millis = b.maxMillis
+			millis, m.BlockTimestamp = b.maxMillis, time.UnixMilli(b.maxMillis)
 		}
 		if m.Timestamp = time.UnixMilli(millis); millis < 0 {
 			m.Timestamp = time.Time{}

@@ -38,6 +38,10 @@ func (r *Reader) Committed(fetch Fetch) (messages []*sarama.ConsumerMessage, sta
 	return messages, block.LastStableOffset, nil
 }
 
+// HasAppendTime reports whether the timestamp of a record from this package is the time at which the broker stored the
+// record (LogAppendTime). Otherwise the producer chose the timestamp (CreateTime).
+func HasAppendTime(m *sarama.ConsumerMessage) bool { return !m.BlockTimestamp.IsZero() }
+
 func (r *Reader) appendMessages(messages []*sarama.ConsumerMessage, b *sarama.RecordBatch) []*sarama.ConsumerMessage {
 	batch := make([]sarama.ConsumerMessage, len(b.Records))
 	for i, record := range b.Records {
@@ -45,13 +49,12 @@ func (r *Reader) appendMessages(messages []*sarama.ConsumerMessage, b *sarama.Re
 		if offset < r.Next {
 			continue
 		}
-		timestamp := b.FirstTimestamp.Add(record.TimestampDelta)
-		if b.LogAppendTime {
-			timestamp = b.MaxTimestamp
-		}
 		batch[i] = sarama.ConsumerMessage{
-			Topic: r.Topic, Partition: r.Partition, Offset: offset, Timestamp: timestamp,
+			Topic: r.Topic, Partition: r.Partition, Offset: offset, Timestamp: b.FirstTimestamp.Add(record.TimestampDelta),
 			Key: record.Key, Value: record.Value, Headers: record.Headers,
+		}
+		if b.LogAppendTime {
+			batch[i].Timestamp, batch[i].BlockTimestamp = b.MaxTimestamp, b.MaxTimestamp
 		}
 		messages = append(messages, &batch[i])
 	}
