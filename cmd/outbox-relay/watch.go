@@ -49,20 +49,23 @@ func (a *cli) watchCommand() *cobra.Command {
 		Long: `Check the program that publishes an outbox table today, such as Debezium or your own worker.
 
 watch compares the last 24 hours of the table with the topics. It reports events that are missing, late,
-duplicated or out of order, and shows the publishing delay. It samples the rows and the records to find an
-event id by which to match them. If there is none, it matches them by content.
+duplicated or out of order, and shows the publishing delay if the records' timestamps reveal it. It samples
+the rows and the records to find an event id by which to match them. If there is none, it matches them by
+content.
 
 You do not need a configuration file: pass --mysql, --brokers and --topics, and put the password in
 MYSQL_PASSWORD. Configure TLS and SASL as you would for a relay, with --set, environment variables or
---config. If you pass neither --mysql nor --brokers, watch looks for a relay's configuration file.
+--config. If you pass neither --mysql nor --brokers, watch looks for a relay's configuration file, and
+takes the topics from the table's rules.
 
 It changes nothing, takes no lease and joins no consumer group. It needs SELECT on the table, and Describe
 and Read on the topics. With REPLICATION SLAVE and REPLICATION CLIENT, it also checks the order and the
 deleted rows, and counts the events that were committed without any other change. That count does not
 affect the exit code, and also works for a table that outbox-relay publishes.
 
-Exit codes: 0 nothing is missing or out of order, 1 events are missing or out of order or the command
-failed, 6 some rows have not arrived yet or could not be checked, 64 usage, 78 configuration.`,
+Exit codes: 0 nothing is missing or out of order, 1 events are missing or out of order, 6 some rows have
+not arrived yet or could not be checked, for example because a server is unreachable, 64 usage,
+78 configuration.`,
 		Example: `  outbox-relay watch shop.outbox --mysql mysql://reader@db1 --brokers k1:9092 --topics 'outbox.event.*'
   outbox-relay watch shop.outbox --mysql mysql://reader@db1 --topics orders --id 'value:$.eventId' --since 7d
   outbox-relay watch shop.outbox --config connections.yaml --topics orders,bills --follow --listen :9734`,
@@ -76,7 +79,7 @@ failed, 6 some rows have not arrived yet or could not be checked, 64 usage, 78 c
 	}
 	f, q := c.Flags(), &w.request
 	f.StringSliceVar(&q.Topics, "topics", nil, "all topics that receive the table's rows, separated by commas; "+
-		"* is a wildcard")
+		"* is a wildcard\n(default the topics of the table's rules, if a configuration has any)")
 	f.StringVar(&w.since, "since", "24h", "only rows written since this time: "+timearg.Forms)
 	f.StringVar(&w.until, "until", "", "only rows written before this time")
 	f.DurationVar(&q.Late, "late", time.Minute, "a row is late if it takes longer than this to reach Kafka")
@@ -128,8 +131,6 @@ func (w *watching) parse(c *cobra.Command, table string) error {
 	switch {
 	case name.IsPattern():
 		return errors.New("watch takes one table, not a pattern; run it for each")
-	case len(q.Topics) == 0:
-		return errors.New("watch needs the publisher's topics: pass, for example, --topics 'outbox.event.*'")
 	case q.Late <= 0:
 		return errors.New("--late must be more than 0")
 	case q.Follow && w.until != "":
@@ -155,13 +156,25 @@ func parseTopics(c *cobra.Command, topics []string) error {
 }
 
 // connections returns the servers' settings. Without a flag for them, they are those of the relay that is set up here.
-// If the configuration has rules, connections also notes their tables as outbox tables.
+// If the configuration has rules, connections also notes their tables as outbox tables, and the table's topics.
 func (w *watching) connections() (*config.Config, error) {
 	if w.mysql+w.brokers == "" || w.namesFile() {
 		o := w.withKafkaPassword(config.Options{File: w.file, Env: os.Environ(), Sets: w.sets})
 		if cfg, err := config.Load(o); err == nil {
 			w.file, w.watched.OtherOutboxes = cfg.File, setup.OutboxTables(cfg)
+			one, err := chooseOne(cfg, w.source)
+			if err != nil {
+				return nil, err
+			}
+			w.request.RuleTopics = operate.RuleTopics(one, w.watched.Name)
+		} else if len(w.request.Topics) == 0 && w.namesFile() {
+			return nil, fmt.Errorf("watch needs --topics, or a configuration with valid rules: %w", err)
 		}
+	}
+
+	if len(w.request.Topics)+len(w.request.RuleTopics.Uses) == 0 {
+		return nil, usageError{errors.New("watch needs the publisher's topics, because it has found no rule for the " +
+			"table: pass, for example, --topics 'outbox.event.*'")}
 	}
 	return w.loadWithoutRules("watch", w.source)
 }

@@ -93,8 +93,12 @@ func (p *watchPrinter) print(ctx context.Context, r *watch.Report) error {
 					quote.Shell(p.watched.Name.String()), quote.Shell(p.namedBy())))
 		}
 	case p.counts == nil || *p.counts != c:
-		printEscaped(p.out, fmt.Sprintf("%s  %d delivered, %d missing, %d late, %d repeated, %d reordered, %d unknown",
-			time.Now().Format(time.RFC3339), c.Delivered, c.Missing, c.Late, c.Repeated, c.Reordered, c.Unknown))
+		late := fmt.Sprint(c.Late, " late")
+		if r.DelayUnknown() {
+			late = fmt.Sprint(c.Late, " seen late")
+		}
+		printEscaped(p.out, fmt.Sprintf("%s  %d delivered, %d missing, %s, %d repeated, %d reordered, %d unknown",
+			time.Now().Format(time.RFC3339), c.Delivered, c.Missing, late, c.Repeated, c.Reordered, c.Unknown))
 	}
 	// Some events rightly stand alone, so their growing count would be printed in every round. A new type is news.
 	if p.request.Follow && (p.counts == nil || len(r.AloneByType) > p.aloneTypes) {
@@ -146,6 +150,12 @@ func watchFinding(f *watch.Finding) string {
 func watchSummary(r *watch.Report) []string {
 	c := r.Counts
 	late, reordered := fmt.Sprint(c.Late), fmt.Sprint(c.Reordered)
+	switch {
+	case r.DelayUnknown() && c.Late == 0:
+		late = "not measurable"
+	case r.DelayUnknown():
+		late = "at least " + late
+	}
 	if c.Waiting > 0 {
 		late += ", of which " + quote.Counted(c.Waiting, "has", "have") + " yet to arrive"
 	}
@@ -177,8 +187,13 @@ func watchSummary(r *watch.Report) []string {
 		text := func(seconds float64) time.Duration {
 			return time.Duration(seconds * float64(time.Second)).Round(time.Millisecond)
 		}
-		lines = append(lines,
-			fmt.Sprintf("delay      p50 %s, p90 %s, p99 %s, max %s", text(d.P50), text(d.P90), text(d.P99), text(d.Max)))
+		line := fmt.Sprintf("delay      p50 %s, p90 %s, p99 %s, max %s", text(d.P50), text(d.P90), text(d.P99), text(d.Max))
+		if c.DelayChecked < c.Delivered {
+			line += fmt.Sprintf(", of the %d whose delay could be measured", c.DelayChecked)
+		}
+		lines = append(lines, line)
+	} else if r.DelayUnknown() {
+		lines = append(lines, "delay      not measurable")
 	}
 	return lines
 }
@@ -212,22 +227,37 @@ func (p *watchPrinter) aloneLines(r *watch.Report) []string {
 		indent+"If these events describe a change in MySQL, a crash between the two commits can lose them.")
 }
 
+// shownCounts are the counts in JSON, where late is null if no row was seen to be late and the delay is unknown.
+type shownCounts struct {
+	watch.Counts
+
+	Late *int64 `json:"late"`
+}
+
+func countsOf(r *watch.Report) shownCounts {
+	if r.DelayUnknown() && r.Counts.Late == 0 {
+		return shownCounts{Counts: r.Counts}
+	}
+	return shownCounts{r.Counts, &r.Counts.Late}
+}
+
 // printJSON prints one line. The findings may be too many for memory, so it writes them one by one.
 func (p *watchPrinter) printJSON(ctx context.Context, r *watch.Report) error {
 	head, err := json.Marshal(struct {
-		Table      string     `json:"table"`
-		Since      time.Time  `json:"since"`
-		Until      time.Time  `json:"until,omitzero"`
-		ID         watch.Pair `json:"id"`
-		ByContent  bool       `json:"by_content"`
-		NamedBy    string     `json:"named_by"`
-		Where      string     `json:"where,omitempty"`
-		TimeColumn string     `json:"time_column,omitempty"`
-		Pending    string     `json:"pending,omitempty"`
+		Table      string      `json:"table"`
+		Since      time.Time   `json:"since"`
+		Until      time.Time   `json:"until,omitzero"`
+		ID         watch.Pair  `json:"id"`
+		ByContent  bool        `json:"by_content"`
+		NamedBy    string      `json:"named_by"`
+		Where      string      `json:"where,omitempty"`
+		TimeColumn string      `json:"time_column,omitempty"`
+		Pending    string      `json:"pending,omitempty"`
+		Counts     shownCounts `json:"counts"`
 		*watch.Report
 	}{
 		p.watched.Name.String(), p.request.Since, p.request.Until, p.watcher.Matching.ID, p.watcher.Matching.ByContent,
-		p.namedBy(), p.watcher.Table.Where, p.watcher.Table.TimeColumn, p.watcher.Table.Pending, r,
+		p.namedBy(), p.watcher.Table.Where, p.watcher.Table.TimeColumn, p.watcher.Table.Pending, countsOf(r), r,
 	})
 	if err != nil {
 		return err

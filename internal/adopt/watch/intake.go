@@ -8,6 +8,7 @@ import (
 
 	"github.com/IBM/sarama"
 
+	"outbox-relay/internal/kafka/kafkaread"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/readback/outboxread"
 )
@@ -92,7 +93,10 @@ func (w *Watcher) addEvent(ctx context.Context, p *partition, m *sarama.Consumer
 	}
 	r := record{
 		partition: p.index, offset: m.Offset, at: max(m.Timestamp.UnixMicro(), 0), seen: time.Now().UnixMicro(),
-		content: f.content,
+		content: f.content, appended: kafkaread.HasAppendTime(m),
+	}
+	if m.Offset >= p.first { // lookBack reads older records, which were there all along
+		r.absentAt = p.readAt
 	}
 	if len(m.Key) > 0 {
 		r.key = hashText(m.Key)

@@ -101,7 +101,9 @@ func (j *judge) conclude(ctx context.Context) (*Report, error) {
 	}
 	j.totals.OrderChecked += v.order.compared
 	v.report.Counts = j.totals.plus(v.waiting)
-	v.report.Delay = j.delays.percentiles()
+	if c := j.totals; nearlyAll(int(c.DelayChecked), int(c.DelayChecked+c.copiedTimes)) {
+		v.report.Delay = j.delays.percentiles()
+	}
 	if v.waiting.Waiting > 0 {
 		v.report.LongestWait = (time.Duration(j.survey.at-v.earliest)*time.Microsecond + j.Late).Seconds()
 	}
@@ -110,7 +112,7 @@ func (j *judge) conclude(ctx context.Context) (*Report, error) {
 
 // classifyGroup also passes on what the next round needs.
 func (v *verdict) classifyGroup(ctx context.Context, g *group) error {
-	if len(g.rows) == 0 {
+	if len(g.rows) == 0 && g.records[0].at < v.began { // the row of a newer record may not have been read yet
 		v.strangers += int64(count(v.inPeriod(g.records[0].at)))
 	}
 	events, spare := v.pair(g, v.survey.at)
@@ -191,28 +193,6 @@ func (v *verdict) delivered(ctx context.Context, e *event) error {
 }
 
 func (j *judge) topicOf(r record) *topic { return j.topics.partitions[r.partition].topic }
-
-// measure counts the delay of a row's first record, if it is known which that is.
-func (v *verdict) measure(ctx context.Context, e *event) error {
-	r, first := e.row, e.own[0]
-	var delay time.Duration
-	if r.at != 0 && first.at > 0 && !e.shared() {
-		delay = time.Duration(max(first.at-r.at, 0)) * time.Microsecond
-		v.delays.add(delay)
-		if v.Metrics != nil {
-			v.Metrics.delay.Observe(delay.Seconds())
-		}
-	}
-	switch {
-	case delay > v.Late:
-		v.totals.Late++
-		return v.find(ctx, Late, r, &first, "it arrived after "+delay.Round(time.Millisecond).String())
-	case r.told != none:
-		v.totals.Late++
-		return v.find(ctx, Late, r, &first, "it has arrived")
-	}
-	return nil
-}
 
 // absent counts a row that lacks a record, and reports it unless an earlier round has said the same.
 func (v *verdict) absent(ctx context.Context, e *event) (Kind, error) {

@@ -76,6 +76,8 @@ type record struct {
 	at, seen  int64  // its timestamp, and when it was read
 	key       uint64 // a hash; 0 without a key
 	content   uint64
+	absentAt  int64 // when its partition was last read without it, or 0
+	appended  bool  // the broker has set its timestamp
 }
 
 // group is all that has one id, or one content.
@@ -122,14 +124,15 @@ func (l *ledger) addState(ctx context.Context, hash, identity, entry uint64, sca
 }
 
 func (l *ledger) addRecord(ctx context.Context, hash uint64, r record) error {
-	l.buffer = pack(l.buffer[:0], r.partition, uint64(r.offset), uint64(r.at), uint64(r.seen), r.key, r.content)
+	l.buffer = pack(l.buffer[:0], r.partition, uint64(r.offset), uint64(r.at), uint64(r.seen), r.key, r.content,
+		uint64(r.absentAt), uint64(count(r.appended)))
 	return l.sorter.Add(ctx, extsort.Key{Group: hash, Rank: rankRecords | uint64(r.at)}, l.buffer)
 }
 
 func unpackRecord(u unpacker) record {
 	return record{
 		partition: u.next(), offset: int64(u.next()), at: int64(u.next()), seen: int64(u.next()),
-		key: u.next(), content: u.next(),
+		key: u.next(), content: u.next(), absentAt: int64(u.next()), appended: u.next() != 0,
 	}
 }
 

@@ -18,9 +18,17 @@ func (w *Watcher) annotate(r *Report) {
 		r.Notes = append(r.Notes, "rows have records in several topics, so a loss from only one of them would not show; "+
 			"run watch for each topic")
 	}
-	if w.Matching.partial {
-		r.Notes = append(r.Notes, "many sampled records match no row; they are taken to be from other tables, or from "+
-			"rows that are gone")
+	if r.Delay == nil && r.Counts.copiedTimes > 0 {
+		r.Notes = append(r.Notes, "the delay cannot be measured, because the records' timestamps cannot be told from the "+
+			"times of their rows; set message.timestamp.type=LogAppendTime on the topics. Until then, --follow finds "+
+			"the rows that are late while it runs")
+	} else if r.DelayUnknown() && r.Counts.OnlyCounted < r.Counts.Delivered {
+		r.Notes = append(r.Notes, "the delay cannot be measured, because the rows or the records have no time")
+	}
+	// The sample alone proves nothing, because it may have ended before it reached the rows of some records.
+	if w.Matching.partial && 10*j.strangers > r.Counts.Delivered {
+		r.Notes = append(r.Notes, "many records match no row; they are taken to be from other tables, or from rows that "+
+			"are gone")
 	}
 	if j.passedOver && r.Counts.Waiting > 0 {
 		r.Notes = append(r.Notes, "the relay has sent rows after some that still wait; if those are never meant to be "+

@@ -79,6 +79,11 @@ type Counts struct {
 	OrderChecked int64 `json:"order_checked"`
 	OnlyCounted  int64 `json:"only_counted"`
 
+	// DelayChecked are the delivered rows whose timestamp shows their delay. The timestamps of copiedTimes cannot be told
+	// from the times of their rows.
+	DelayChecked int64 `json:"delay_checked"`
+	copiedTimes  int64
+
 	RecordsWithoutID int64 `json:"records_without_id"`
 
 	// InsertsRead are the rows whose INSERT was read from the binlog. Of those, CommittedAlone had a transaction that
@@ -109,7 +114,8 @@ type Delay struct {
 // Report is the result of a round. The caller closes it.
 type Report struct {
 	Counts Counts `json:"counts"`
-	Delay  *Delay `json:"delay_seconds,omitempty"`
+	// Delay is nil unless the timestamps show it.
+	Delay *Delay `json:"delay_seconds,omitempty"`
 	// LongestWait is the age of the oldest waiting row.
 	LongestWait float64 `json:"longest_wait_seconds"`
 	// Binlog is set if order and deleted rows were checked.
@@ -131,6 +137,10 @@ func (r *Report) Close() { r.findings.Close() }
 
 // Wrong reports whether a row is missing or out of order.
 func (r *Report) Wrong() bool { return r.Counts.Missing+r.Counts.Reordered > 0 }
+
+// DelayUnknown reports whether rows were delivered, but their timestamps do not show when. Counts.Late is then only a
+// lower bound.
+func (r *Report) DelayUnknown() bool { return r.Delay == nil && r.Counts.Delivered > 0 }
 
 // Proved reports whether rows were checked, and all that are old enough could be.
 func (r *Report) Proved() bool {

@@ -2,6 +2,7 @@ package watch
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"path"
 	"slices"
@@ -11,6 +12,7 @@ import (
 	"github.com/IBM/sarama"
 
 	"outbox-relay/internal/kafka/kafkaread"
+	"outbox-relay/router"
 )
 
 const (
@@ -19,6 +21,21 @@ const (
 	// earlierRecords is how far back they are read before a row is reported. No two time zones differ by more.
 	earlierRecords = 27 * time.Hour
 )
+
+// RuleTopics are the topics to which a relay's rules send the rows of the table.
+type RuleTopics struct {
+	Uses []router.TopicUse
+	// Reserved is as in router.Options. A template may match such a topic, but a dead letter is not a delivery.
+	Reserved map[string]string
+}
+
+// among returns those of some topics that the rules can publish to.
+func (r RuleTopics) among(names []string) []string {
+	return slices.DeleteFunc(slices.Clone(names), func(name string) bool {
+		matches := func(u router.TopicUse) bool { return name == u.Topic || u.Topic == "" && u.Matches(name) }
+		return strings.HasPrefix(name, "__") || r.Reserved[name] != "" || !slices.ContainsFunc(r.Uses, matches)
+	})
+}
 
 // topic is what is known of a topic.
 type topic struct {
@@ -34,6 +51,7 @@ type partition struct {
 	index    uint64 // in topics.partitions
 	number   int32
 	first    int64 // the offset from which it was read
+	readAt   int64 // when the last complete read began, or 0
 	furthest place // of the rows that it has delivered
 	scan     *kafkaread.Scan
 }
@@ -42,7 +60,8 @@ type partition struct {
 type topics struct {
 	cluster  *kafkaread.Cluster
 	patterns []string
-	since    time.Time // zero to read all
+	rules    RuleTopics // used without patterns
+	since    time.Time  // zero to read all
 
 	list       []*topic
 	partitions []*partition
@@ -69,6 +88,11 @@ func (t *topics) discover(ctx context.Context) error {
 		own.deleted = !exists
 	}
 	var matching []string
+	if len(t.patterns) == 0 {
+		if matching = t.rules.among(visible); len(matching) == 0 {
+			return errors.New("no topic matches the table's rules, or the Kafka user may not Describe it; pass --topics")
+		}
+	}
 	for _, pattern := range t.patterns {
 		before := len(matching)
 		for _, name := range visible {
@@ -92,7 +116,8 @@ func (t *topics) discover(ctx context.Context) error {
 
 // hasWildcard reports whether a topic that the user may not Describe would be left out without an error.
 func (t *topics) hasWildcard() bool {
-	return slices.ContainsFunc(t.patterns, func(pattern string) bool { return strings.ContainsAny(pattern, "*?[") })
+	isWildcard := func(pattern string) bool { return strings.ContainsAny(pattern, "*?[") }
+	return len(t.patterns) == 0 || slices.ContainsFunc(t.patterns, isWildcard)
 }
 
 func (t *topics) add(ctx context.Context, name string, partitionsOf kafkaread.Lookup[int32]) error {
@@ -186,6 +211,7 @@ func (t *topics) read(ctx context.Context, visit recordVisitor) error {
 	for _, own := range existing {
 		partitions[own.name] = int32(len(own.partitions))
 	}
+	began := time.Now().UnixMicro()
 	endsOf := t.cluster.OffsetsOfAll(ctx, partitions, sarama.OffsetNewest)
 	for _, own := range existing {
 		ends, err := endsOf(own.name)
@@ -196,6 +222,7 @@ func (t *topics) read(ctx context.Context, visit recordVisitor) error {
 			if err := t.readPartition(ctx, p, p.scan, ends[i], visit); err != nil {
 				return err
 			}
+			p.readAt = began
 		}
 	}
 	return nil

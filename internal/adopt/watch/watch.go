@@ -37,7 +37,8 @@ type Table struct {
 
 // Request is what the user asks for.
 type Request struct {
-	Topics       []string // names, or patterns with *
+	Topics       []string   // names, or patterns with *
+	RuleTopics   RuleTopics // used if Topics is empty
 	Since, Until time.Time
 	Late         time.Duration // how long a row may take
 	ID           Pair          // sampling finds a side that is zero
@@ -85,7 +86,8 @@ func Open(ctx context.Context, o Options) (_ *Watcher, err error) {
 	if err != nil {
 		return nil, err
 	}
-	w := &Watcher{Options: o, topics: &topics{cluster: cluster, patterns: o.Topics}, alone: aloneTally{}}
+	w := &Watcher{Options: o, alone: aloneTally{}}
+	w.topics = &topics{cluster: cluster, patterns: o.Topics, rules: o.RuleTopics}
 	w.changes.columns = o.Table.Columns
 	w.rows = &rowSource{Options: &w.Options, table: &o.Rows.Tables[0]}
 	w.judge = newJudge(w)

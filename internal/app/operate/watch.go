@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"outbox-relay/binlog"
@@ -14,6 +15,7 @@ import (
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/kafka/kafkaread"
 	"outbox-relay/internal/readback/outboxread"
+	"outbox-relay/router"
 )
 
 // watchRow and watchBuffer keep watch within its memory. A larger row is still matched by its id column.
@@ -28,6 +30,17 @@ type WatchedTable struct {
 	Where      string         // likewise
 	// OtherOutboxes are the tables and patterns that a relay's configuration names, if watch has found one.
 	OtherOutboxes []binlog.TableName
+}
+
+// RuleTopics returns the topics of the rules that cover a table. There are none if the rules are invalid.
+func RuleTopics(cfg *config.Config, table binlog.TableName) watch.RuleTopics {
+	routes := setup.Routes(cfg)
+	rules, err := router.New(routes)
+	if err != nil {
+		return watch.RuleTopics{}
+	}
+	ofOtherTable := func(u router.TopicUse) bool { return !u.Table.Covers(router.TableName(table), true) }
+	return watch.RuleTopics{Uses: slices.DeleteFunc(rules.Topics(), ofOtherTable), Reserved: routes.Reserved}
 }
 
 // OpenWatch prepares the check of another relay. Of base it uses only the connections. It opens no store.
