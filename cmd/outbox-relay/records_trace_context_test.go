@@ -24,14 +24,14 @@ func TestTraceGoesOnToTheConsumers(t *testing.T) {
 	s.exits(0, "run", "--until-caught-up")
 	holds(t, s.exits(0, "trace", "2"), []string{
 		"id 2, from the table", "note: no consumer group", "note: 2 was treated as a row's id",
-		"\n  outbox-relay trace 2 --column aggregate_id\n",
+		"add --column aggregate_id\n",
 	})
 	if out := s.exits(0, "trace", "2", "--table", table); strings.Contains(out, "--column") {
 		t.Errorf("the row was found in the given table, but trace suggests another column:\n%s", out)
 	}
-	holds(t, s.exits(1, "trace", "7", "--table", table), []string{"trace 7 --column aggregate_id --table " + table})
+	holds(t, s.exits(0, "trace", "7", "--table", table), []string{"a value of aggregate_id\n", "id 2, from the table"})
 	holds(t, s.exits(0, "trace", "2", "--column", "aggregate_id"), []string{"id 1, from the table"})
-	holds(t, s.exits(1, "trace", "an-event-id"), []string{"no row has id an-event-id", "name its column with --column"})
+	holds(t, s.exits(1, "trace", "an-event-id"), []string{"no row has id an-event-id", "name it with --column"})
 
 	consumer, err := kgo.NewClient(kgo.SeedBrokers(k.Addrs()...), kgo.ConsumerGroup(topic), kgo.ConsumeTopics(topic),
 		kgo.DisableAutoCommit())

@@ -7,48 +7,52 @@ import (
 
 	"outbox-relay/config"
 	"outbox-relay/internal/readback/outboxread"
+	"outbox-relay/internal/readback/verify"
 	"outbox-relay/router"
 )
 
-// keyOfOneColumn matches a template such as {aggregate_id} or {order_id|uuid}.
-var keyOfOneColumn = regexp.MustCompile(`^\{(\w+)(\|[^{}]*)?\}$`)
+// templateOfOneColumn matches a template such as {aggregate_id}, {order_id|uuid} or {payload->$.orderId}.
+var templateOfOneColumn = regexp.MustCompile(`^\{(\w+(?:->[^{}|]+)?)(?:\|[^{}]*)?\}$`)
 
-// KeyColumns returns the selected tables by the column that is their records' key, where one column is.
-func (in *Inspector) KeyColumns(s outboxread.Selection) map[string][]router.TableName {
-	tables := map[string][]router.TableName{}
+// TraceRequest returns a request for s that names the columns from which the rules of the selected tables take an
+// event's id and a record's key.
+func (in *Inspector) TraceRequest(s outboxread.Selection) verify.TraceRequest {
+	q := verify.TraceRequest{Selection: s}
 	for _, rule := range in.cfg.Tables {
 		name := router.TableName{Schema: rule.Table.Schema, Name: rule.Table.Table}
 		selected := func(t outboxread.Table) bool {
 			return s.Covers(t.Name) && name.Covers(router.TableName(t.Name), in.rows.FoldCase)
 		}
-		if column := keyColumn(rule); column != "" && slices.ContainsFunc(in.rows.Tables, selected) &&
-			!slices.Contains(tables[column], name) {
-			tables[column] = append(tables[column], name)
+		if slices.ContainsFunc(in.rows.Tables, selected) {
+			addColumnsOfRule(&q, rule)
 		}
 	}
-	return tables
+	return q
 }
 
-// AllCoveredBy reports whether each table matches one of some names or patterns.
-func (in *Inspector) AllCoveredBy(names []router.TableName) bool {
-	return !slices.ContainsFunc(in.rows.Tables, func(t outboxread.Table) bool {
-		covers := func(name router.TableName) bool { return name.Covers(router.TableName(t.Name), in.rows.FoldCase) }
-		return !slices.ContainsFunc(names, covers)
-	})
-}
+func addColumnsOfRule(q *verify.TraceRequest, rule config.Table) {
+	// The column id is always searched first, so it is left out.
+	add := func(columns *[]string, template string) {
+		m := templateOfOneColumn.FindStringSubmatch(template)
+		if m != nil && m[1] != "id" && !slices.Contains(*columns, m[1]) {
+			*columns = append(*columns, m[1])
+		}
+	}
+	renamed := func(column string) string { return "{" + cmp.Or(rule.Columns[column], column) + "}" }
 
-func keyColumn(rule config.Table) string {
-	const usual = "aggregate_id"
-	switch m := keyOfOneColumn.FindStringSubmatch(rule.Key); {
-	case m != nil:
-		return m[1]
-	case rule.Preset == config.PresetDebezium:
-		return rule.Debezium.Key
-	case rule.Key != "" || rule.Preset == config.PresetNone:
-		return ""
+	id, key := renamed("id"), renamed("aggregate_id")
+	switch rule.Preset {
+	case config.PresetDebezium:
+		id, key = "{"+rule.Debezium.ID+"}", "{"+rule.Debezium.Key+"}"
+	case config.PresetNone:
+		key = ""
 	}
-	if m := keyOfOneColumn.FindStringSubmatch("{" + cmp.Or(rule.Columns[usual], usual) + "}"); m != nil {
-		return m[1]
+	add(&q.KeyColumns, cmp.Or(rule.Key, key))
+	add(&q.EventIDColumns, id)
+	add(&q.EventIDColumns, renamed("idempotency_key"))
+	for _, h := range rule.Headers {
+		if h.Name == "id" || h.Name == "idempotency_key" {
+			add(&q.EventIDColumns, h.Value)
+		}
 	}
-	return ""
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -69,6 +70,9 @@ type Scan struct {
 
 	// IncludeUnpublished also visits the rows outside the time range that are not marked as published.
 	IncludeUnpublished bool
+
+	// MaxExamined, if positive, makes the scan return ErrNeedsScan if the server expects to examine more rows than that.
+	MaxExamined int64
 
 	// Bounds are SQL conditions on the AUTO_INCREMENT column, all of which a row must meet. They must not be combined with
 	// Ranges, which replace the bounds of the scan.
@@ -267,6 +271,12 @@ func (s *tableScan) prepare(ctx context.Context) error {
 	if s.query.Conditions, err = s.conditions(columns); err != nil {
 		return err
 	}
+	if how.MaxExamined > 0 {
+		examined, err := rowscan.Examined(ctx, c, s.table.Name, strings.Join(s.query.Conditions, " AND "))
+		if err != nil || examined > how.MaxExamined {
+			return cmp.Or(err, ErrNeedsScan)
+		}
+	}
 	s.chooseBounds(columns)
 	return nil
 }
@@ -350,11 +360,11 @@ func (s *tableScan) conditions(columns []event.Column) (out []string, err error)
 	case s.ids != nil:
 		return s.ids.conditions(columns)
 	case want.ID != "":
-		names, values := want.idParts(columns)
+		names, values := idParts(columns, want.IDColumn, want.ID)
 		for i, name := range names {
 			field := findIDField(columns, name)
 			if field.column < 0 {
-				return nil, fmt.Errorf("the table has no column %q; use --column or --table", cmp.Or(name, "id"))
+				return nil, ErrNoIDColumn
 			}
 			out = append(out, field.condition(columns, values[i]))
 		}
@@ -491,6 +501,12 @@ func (s *tableScan) visitChunk(rows *rowscan.Rows) (droppedLowerBound bool, err 
 
 // ErrAltered means that a table's columns or keys changed while the table was being read. A new scan may succeed.
 var ErrAltered = rowscan.ErrAltered
+
+// ErrNoIDColumn means that a table does not have Selection.IDColumn.
+var ErrNoIDColumn = errors.New("the table has no such column")
+
+// ErrNeedsScan means that no index keeps a scan within Scan.MaxExamined.
+var ErrNeedsScan = errors.New("the table is large, and no index fits the search")
 
 // ErrNoKey means that a table cannot be read, because it has no primary key.
 var ErrNoKey = rowscan.ErrNoKey

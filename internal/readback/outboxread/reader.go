@@ -134,7 +134,10 @@ type Selection struct {
 	// ID, if set, selects the rows whose IDColumn has this text. IDColumn defaults to the column named id, or else to the
 	// primary key. IDColumn may include a JSON path, as in payload:$.id.
 	ID, IDColumn string
-	IDs          *IDSelection // selects a list of ids for each table; may be nil
+	// OtherIDColumns are further columns in which a row may have ID. ReadTable searches only IDColumn, because each
+	// column needs its own index.
+	OtherIDColumns []string
+	IDs            *IDSelection // selects a list of ids for each table; may be nil
 }
 
 // HasTimeRange reports whether s has a time range.

@@ -54,34 +54,44 @@ func hexDigits(id string) string {
 }
 
 // matchesID reports whether the row has the id s.ID. It returns true for every row if s.ID is empty.
-func (s *Selection) matchesID(row *Row) bool {
-	if s.ID == "" {
-		return true
-	}
+func (s *Selection) matchesID(row *Row) bool { return s.ID == "" || s.MatchingColumn(row) >= 0 }
 
-	names, values := s.idParts(row.Table.Columns)
-	for i, name := range names {
-		// A field is a column, or a JSON path within a column. A binary id matches in any spelling of its bytes.
-		field := findIDField(row.Table.Columns, name)
-		text := field.text(row)
-		sameBytes := text != "" && field.isBinary(row.Table.Columns) && hexDigits(text) == hexDigits(values[i])
-		if text != values[i] && !sameBytes && field.paddedText(row) != values[i] {
-			return false
+// IDColumns returns IDColumn, followed by OtherIDColumns.
+func (s *Selection) IDColumns() []string { return append([]string{s.IDColumn}, s.OtherIDColumns...) }
+
+// MatchingColumn returns the index of the first of IDColumns in which the row has s.ID, or -1.
+func (s *Selection) MatchingColumn(row *Row) int {
+	return slices.IndexFunc(s.IDColumns(), func(column string) bool {
+		names, values := idParts(row.Table.Columns, column, s.ID)
+		for i, name := range names {
+			if !findIDField(row.Table.Columns, name).equals(row, values[i]) {
+				return false
+			}
 		}
-	}
-	return true
+		return true
+	})
 }
 
-// idParts splits s.IDColumn and s.ID into column names and their values. An id of several columns is written with
-// slashes: the IDColumn region/seq and the ID eu/17 mean that region is eu and seq is 17. Nothing is split if
-// s.IDColumn as a whole refers to a column, or if the numbers of names and values differ.
-func (s *Selection) idParts(columns []event.Column) (names, values []string) {
-	if strings.Contains(s.IDColumn, "/") && findIDField(columns, s.IDColumn).column < 0 {
-		if names, values = loss.SplitID(s.IDColumn), loss.SplitID(s.ID); len(names) == len(values) {
+// equals reports whether the field has the value id in a row. A binary column matches in any hexadecimal spelling of
+// its bytes, and also as text, which is how an idempotency key appears in a header.
+func (f idField) equals(row *Row, id string) bool {
+	text := f.text(row)
+	if text != "" && f.isBinary(row.Table.Columns) {
+		return hexDigits(text) == hexDigits(id) || text == rowid.BytesText([]byte(id))
+	}
+	return text == id || f.paddedText(row) == id
+}
+
+// idParts splits a column and an id into column names and their values. An id of several columns is written with
+// slashes: the column region/seq and the id eu/17 mean that region is eu and seq is 17. Nothing is split if the column
+// as a whole exists, or if the numbers of names and values differ.
+func idParts(columns []event.Column, column, id string) (names, values []string) {
+	if strings.Contains(column, "/") && findIDField(columns, column).column < 0 {
+		if names, values = loss.SplitID(column), loss.SplitID(id); len(names) == len(values) {
 			return names, values
 		}
 	}
-	return []string{s.IDColumn}, []string{s.ID}
+	return []string{column}, []string{id}
 }
 
 // idCondition returns an SQL condition with which the server can find an id by index. The condition may match more rows
@@ -90,7 +100,7 @@ func (s *Selection) idParts(columns []event.Column) (names, values []string) {
 func idCondition(c *event.Column, id string) string {
 	name := sqlname.Quote(c.Name)
 	if raw, err := hex.DecodeString(hexDigits(id)); err == nil && rowid.IsBinary(c) {
-		return fmt.Sprintf("%s = x'%x'", name, raw)
+		return fmt.Sprintf("%s IN (x'%x', x'%x')", name, raw, id)
 	}
 	return fmt.Sprintf("%s = _utf8mb4 x'%x'", name, id)
 }

@@ -217,7 +217,7 @@ func (j *joiner) findCorrections(targets correctionTargets) error {
 		row := cmp.Or(findRowByPosition(&rec, targets.byPosition),
 			findRowByTableAndID(&rec, targets.byName, names, j.IDHeaders))
 		if row != nil && j.poisonRows.corrections[row.seq] == nil {
-			j.poisonRows.corrections[row.seq] = &Location{m.Topic, m.Partition, m.Offset}
+			j.poisonRows.corrections[row.seq] = locateRecord(0, m).inTopic(m.Topic)
 		}
 	})
 }

@@ -3,7 +3,11 @@ package verify
 import (
 	"context"
 	"encoding/binary"
+	"time"
 
+	"github.com/IBM/sarama"
+
+	"outbox-relay/internal/kafka/kafkaread"
 	"outbox-relay/internal/support/extsort"
 	"outbox-relay/internal/table/rulehistory"
 )
@@ -75,6 +79,24 @@ type entry struct {
 type recordLocation struct {
 	topic, partition int32
 	offset           int64
+	millis           int64 // the record's timestamp
+	hasAppendTime    bool  // the broker has set that timestamp
+}
+
+func locateRecord(topic int32, m *sarama.ConsumerMessage) recordLocation {
+	return recordLocation{topic, m.Partition, m.Offset, m.Timestamp.UnixMilli(), kafkaread.HasAppendTime(m)}
+}
+
+// inTopic returns the location as a report shows it. name is that of l.topic.
+func (l recordLocation) inTopic(name string) *Location {
+	shown := &Location{Topic: name, Partition: l.partition, Offset: l.offset}
+	if l.millis > 0 {
+		shown.Timestamp, shown.TimestampType = time.UnixMilli(l.millis).UTC(), CreateTime
+	}
+	if l.hasAppendTime {
+		shown.TimestampType = LogAppendTime
+	}
+	return shown
 }
 
 func (e *entry) isRow() bool { return e.kind >= kindBinlogRow }
@@ -100,7 +122,8 @@ func (e *entry) encode(b []byte) []byte {
 	for _, n := range [...]int64{
 		int64(e.kind), int64(e.status), int64(e.table), int64(e.topic), int64(e.partition),
 		e.seq, e.kafkaMillis, e.writtenMillis, e.copies, e.schemaID, e.numericID, int64(e.rowSerial),
-		e.gtidNumber, e.gtidServer, int64(e.at.topic), int64(e.at.partition), e.at.offset, int64(len(e.id)),
+		e.gtidNumber, e.gtidServer, int64(e.at.topic), int64(e.at.partition), e.at.offset,
+		e.at.millis, int64(factIf(uint8(1), e.at.hasAppendTime)), int64(len(e.id)),
 	} {
 		b = binary.AppendVarint(b, n)
 	}
@@ -137,7 +160,7 @@ func (e *entry) decode(b []byte) {
 	e.table, e.topic, e.partition = int32(next()), int32(next()), int32(next())
 	e.seq, e.kafkaMillis, e.writtenMillis, e.copies, e.schemaID = next(), next(), next(), next(), next()
 	e.numericID, e.rowSerial, e.gtidNumber, e.gtidServer = next(), uint64(next()), next(), next()
-	e.at = recordLocation{int32(next()), int32(next()), next()}
+	e.at = recordLocation{int32(next()), int32(next()), next(), next(), next() != 0}
 	size := next() // the length of the id, which follows at the end
 
 	e.packedAlternatives, e.keyID, e.match = nil, "", recordMatch{}

@@ -4,6 +4,9 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
+
+	"outbox-relay/internal/support/quote"
 )
 
 // This file matches rows with their records, once both have been read and reduced to entries (entry.go). The entries do
@@ -33,9 +36,9 @@ type joiner struct {
 	ctx               context.Context
 	byID, byKey       *entrySorter // the inputs of the second and the third join
 	report            *Report
-	counts            [len(statusNames)]int64 // the number of rows of each status
-	partlyCompared    int64                   // delivered rows that could not be compared in full
-	deletedPoisonRows []*deletedPoisonRow     // rows that are finished after the joins; see corrected_rows.go
+	counts            [Duplicate]int64    // the number of rows of each status
+	partlyCompared    int64               // delivered rows that could not be compared in full
+	deletedPoisonRows []*deletedPoisonRow // rows that are finished after the joins; see corrected_rows.go
 }
 
 const (
@@ -142,6 +145,7 @@ type joinGroup struct {
 	unpairedKind   entryKind
 	delivered      int64  // the number of rows that have used a record
 	hasRowInRange  bool   // a delivered row is in the requested time range, so surplus records count as duplicates
+	repeated       entry  // the last delivered row in the range, if the group has several records
 	example        string // names one delivered row, if a CrossSourceTally must check the group
 }
 
@@ -276,6 +280,9 @@ func (j *joiner) matchByContent(g *joinGroup, e *entry) error {
 	j.dateByNewestRecord(e, g.newestMillis)
 	counted, err := j.finishDelivered(e, &g.first, "", false)
 	g.hasRowInRange = g.hasRowInRange || counted
+	if counted && g.recordCount > 1 {
+		g.repeated.copyFrom(e)
+	}
 	return err
 }
 
@@ -352,7 +359,9 @@ func (j *joiner) forwardLastRecord(g *joinGroup) error {
 
 	g.last.copies = g.recordCount
 	if g.hasRowInRange {
-		j.report.Duplicates += g.recordCount - g.delivered
+		if err := j.countDuplicates(&g.repeated, g.recordCount-g.delivered); err != nil {
+			return err
+		}
 	}
 
 	var err error
@@ -372,6 +381,18 @@ func (j *joiner) forwardLastRecord(g *joinGroup) error {
 		return j.addByKey(&g.last)
 	}
 	return err
+}
+
+// countDuplicates adds n surplus records of a row to the report, and lists the row if the request asks for that. Equal
+// rows share their records, so one of those rows stands for all.
+func (j *joiner) countDuplicates(row *entry, n int64) error {
+	j.report.Duplicates += n
+	if n == 0 || !slices.Contains(j.request.ListedStatuses, Duplicate) {
+		return nil
+	}
+	finding := *row
+	finding.status, finding.detail = Duplicate, "Kafka has "+quote.Count(n, "more record")+" of this row"
+	return j.report.findings.add(j.ctx, uint64(row.seq), 1, &finding)
 }
 
 // forwardDeadLetters runs at the end of a group. It adds the unused dead letters that have neither an id nor a value to

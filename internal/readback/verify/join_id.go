@@ -180,9 +180,11 @@ func (j *joiner) matchByID(g *matchPool, e *entry) error {
 	}
 	if v.hasRecord() {
 		// The join by content passes on one entry for all identical records, and copies is their number.
-		j.report.Duplicates += record.copies - 1
 		e.setRecordLocation(record)
 		e.copies = record.copies
+		if err := j.countDuplicates(e, record.copies-1); err != nil {
+			return err
+		}
 	}
 
 	switch r.status {

@@ -191,7 +191,7 @@ func (r *recordReader) recordAdder(ctx context.Context, topic int32) kafkaread.V
 		// A dead letter is hashed with the topic that it was meant for, so that it matches its row's expected record. If that
 		// topic is invalid or unknown, the name is left empty, as it is for a row without a valid topic.
 		if t.holdsDeadLetters {
-			info := r.poisonRows.addDeadLetter(&rec, recordLocation{topic, n, m.Offset})
+			info := r.poisonRows.addDeadLetter(&rec, locateRecord(topic, m))
 			if info == nil { // the message does not explain why a row is absent
 				return nil
 			}
@@ -210,8 +210,7 @@ func (r *recordReader) recordAdder(ctx context.Context, topic int32) kafkaread.V
 		if e.origin == 0 && r.isForSnapshotLoss() {
 			e.dropHeaders() // see addExistingPublishersRecord
 		}
-		e.kind, e.detail, e.topic, e.kafkaMillis, e.at = what, detail, topic, rec.TimestampMillis,
-			recordLocation{topic, n, m.Offset}
+		e.kind, e.detail, e.topic, e.kafkaMillis, e.at = what, detail, topic, rec.TimestampMillis, locateRecord(topic, m)
 		e.provenance |= factIf(wasPublishedByRelay, r.audit == nil && !isReplayed(&rec))
 		// This may set the entry's owner. It may also change e.kind to kindForeignRecord, so the tests below use e.kind
 		// instead of the variable what.

@@ -31,17 +31,20 @@ const (
 	Compacted                   // compaction has removed the record
 	BeforeStart                 // the row is from before the relay began to publish its table to this cluster
 	BeforeHistory               // no record was found, and the rules of the row's time are no longer stored
+	// Duplicate is not the status of a row, and is not counted. It marks an additional finding for a row that has more
+	// records than one.
+	Duplicate
 )
 
 var statusNames = [...]string{
 	"delivered", "missing", "different", "unknown", "in_flight", "ignored", "dead_lettered", "skipped", "expired",
-	"compacted", "before_start", "before_history",
+	"compacted", "before_start", "before_history", "duplicate",
 }
 
-// Statuses returns all statuses.
+// Statuses returns all statuses that a row can have.
 func Statuses() (all []Status) {
-	for i := range statusNames {
-		all = append(all, Status(i))
+	for s := range Duplicate {
+		all = append(all, s)
 	}
 	return all
 }
@@ -108,7 +111,16 @@ type Location struct {
 	Topic     string `json:"topic"`
 	Partition int32  `json:"partition"`
 	Offset    int64  `json:"offset"`
+	// Timestamp is the record's own, and TimestampType says who has set it. Both are empty for a record without one.
+	Timestamp     time.Time `json:"timestamp,omitzero"`
+	TimestampType string    `json:"timestamp_type,omitempty"`
 }
+
+// The types of a record's timestamp, as Kafka names them.
+const (
+	CreateTime    = "CreateTime"    // the producer chose the timestamp
+	LogAppendTime = "LogAppendTime" // the timestamp is when the broker stored the record
+)
 
 func (l Location) String() string {
 	return fmt.Sprintf("topic %s, partition %d, offset %d", l.Topic, l.Partition, l.Offset)
@@ -199,7 +211,7 @@ func (r *run) newFinding(e *entry) Finding {
 	}
 
 	if e.joined.has(hasRecordLocation) {
-		f.Record = &Location{r.topics.list[e.at.topic].name, e.at.partition, e.at.offset}
+		f.Record = e.at.inTopic(r.topics.list[e.at.topic].name)
 	}
 	if at := r.poisonRows.corrections[e.seq]; at != nil { // the row was published as a corrected row
 		f.Record = at

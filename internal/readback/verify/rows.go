@@ -33,6 +33,7 @@ type rowSource struct {
 	partitionChecked map[*outboxread.Table]bool // the tables in which Request.Partition was checked for open writes
 	sharedContents   map[uint64]bool            // the content hashes that withEqualRows looks for
 	repairReaders    RowReaders                 // reads the same rows again for a repair
+	search           columnSearch               // where a trace has looked for its id
 }
 
 // eachRow visits the selected rows of the tables, and then the selected INSERTs in the binlog. A row that is in both is
@@ -86,7 +87,7 @@ func (src *rowSource) eachTableRow(ctx context.Context, how outboxread.Scan, vis
 		src.Progress.Begin("reading table " + t.Name.String())
 		// floors has the first ids that eachRow has found, if it looked for them. Otherwise there are no bounds.
 		how.Bounds = src.floors[t.Name].Bounds()
-		dating, err := src.Rows.ReadTable(ctx, t, src.tableSelection(), how, visit)
+		dating, err := src.readTable(ctx, t, how, visit)
 		// A table without a key cannot be searched by id. That is no error if the binlog can supply its rows, or during the
 		// search for equal rows, for which withEqualRows clears request.IDs.
 		if src.selectsByID && errors.Is(err, outboxread.ErrNoKey) && (src.readsBinlog() || request.IDs == nil) {
@@ -157,16 +158,22 @@ func (src *rowSource) eachBinlogRow(ctx context.Context, visit func(*outboxread.
 }
 
 // traceNeedsBinlog reports whether a trace must search the binlog after it has searched the tables. A trace by id needs
-// the binlog only if no table has the row. A trace by another column can match many rows, some of which may be deleted,
-// so it also searches the binlog if after_publish deletes rows or --since is given.
+// the binlog only if no table has the row, or if --since asks for the commit time. A trace by another column can match
+// many rows, some of which may be deleted. It also searches the binlog if after_publish deletes rows, or if the column
+// is a guess: the search by id has then just read as much.
 func (src *rowSource) traceNeedsBinlog() bool {
 	request := &src.request
-	if src.store.rowCount == 0 || request.IDColumn == "" {
-		return src.store.rowCount == 0
+	switch {
+	case src.search.foundNoColumn():
+		return false
+	case src.store.rowCount == 0, !request.Since.IsZero():
+		return true
+	case request.IDColumn == "" || request.GuessesColumn:
+		return request.IDColumn != ""
 	}
 
 	deletes := func(t outboxread.Table) bool { return request.Covers(t.Name) && t.Policy.Deletes() }
-	if request.Since.IsZero() && !slices.ContainsFunc(src.Rows.Tables, deletes) {
+	if !slices.ContainsFunc(src.Rows.Tables, deletes) {
 		src.caveats.addNote("rows that were deleted are not shown; to search the binlog for them too, add --since")
 		return false
 	}

@@ -195,6 +195,7 @@ func (r *run) addInFlight(ctx context.Context, c *checkpoint.Checkpoint, scanned
 	var want expectedSet
 	oldest := scanned.UnixMicro() // the time of the oldest row in flight
 	s := outboxread.Selection{Table: r.request.Table, ID: r.request.ID, IDColumn: r.request.IDColumn}
+	s.OtherIDColumns = r.request.OtherIDColumns
 	err := r.Rows.ReadAfter(ctx, c, s, func(row *outboxread.Row) error {
 		r.Progress.Count()
 		r.setHaltTime(row)

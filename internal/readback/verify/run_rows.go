@@ -25,11 +25,11 @@ func (r *run) readRows(ctx context.Context) error {
 		return err
 	}
 
-	// Pairing is needed if both the tables and the binlog are read. A trace by id needs no pairing, because it reads the
-	// binlog only if no table has the row.
+	// Pairing is needed if both the tables and the binlog are read. A trace by id without --since needs no pairing,
+	// because it reads the binlog only if no table has the row.
 	q := &r.request
 	readsBoth := r.readsBinlog() && q.From != FromBinlog
-	tracesID := r.isTrace() && q.IDColumn == ""
+	tracesID := r.isTrace() && q.IDColumn == "" && q.Since.IsZero()
 	if readsBoth && !tracesID {
 		r.store.unpaired = newSorter(r.TempDir)
 	}

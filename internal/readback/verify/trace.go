@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/internal/readback/outboxread"
@@ -13,7 +14,10 @@ import (
 // This file implements the trace command, which answers the question "what happened to the event with this id?". A
 // trace is an ordinary comparison of rows with Kafka, limited to the rows with that id. A comparison keeps only hashes
 // of its rows, so the trace saves each row's values as the row is read, and afterwards combines them with the row's
-// finding. If no row has the id, the trace searches Kafka for records with that id instead.
+// finding.
+//
+// The user rarely knows which kind of id they have. The trace tries the row's id and the event's id, then the rule's
+// key, and last the headers and keys of the records in Kafka.
 
 const (
 	maxTraced     = 2000    // the most rows or records that one trace shows
@@ -23,14 +27,31 @@ const (
 // Trace is everything that was found out about an id.
 type Trace struct {
 	Rows []TracedRow `json:"rows"`
-	// Records are the records that have the id in a header. They are searched for only if no row has the id.
+	// Records are the records that have the id in a header or as their key. They are searched for only if no row has it.
 	Records []TracedRecord `json:"records,omitempty"`
 	Notes   []string       `json:"notes,omitempty"`
+	// Incomplete is set if the id may belong to rows that could not be searched. Notes then has the reason.
+	Incomplete bool `json:"incomplete"`
+	// NoColumn is set if no table has any of the columns that were to be searched.
+	NoColumn bool `json:"-"`
+}
+
+// TraceRequest says what to trace.
+type TraceRequest struct {
+	outboxread.Selection
+
+	// Unless Selection.IDColumn is set, the id may also be in one of EventIDColumns, or else in one of KeyColumns.
+	EventIDColumns, KeyColumns []string
+	// CountsCopies reads on after the first record of each row, which is slower but counts its duplicates.
+	CountsCopies bool
 }
 
 // TracedRow is a row with its values and its finding.
 type TracedRow struct {
 	Finding
+
+	MatchedBy string    `json:"matched_by,omitempty"` // the column that has the id, unless it is the row's id
+	Committed time.Time `json:"committed,omitzero"`   // zero unless the row's INSERT was read from the binlog
 
 	From    From     `json:"from"` // whether the values are from the table or from the binlog
 	Columns []Column `json:"columns"`
@@ -44,6 +65,7 @@ type TracedRow struct {
 type TracedRecord struct {
 	Location
 
+	IsKey     bool       `json:"is_key,omitempty"` // the id is the record's key, and is in none of its id headers
 	Consumers []Consumer `json:"consumers,omitempty"`
 }
 
@@ -54,15 +76,38 @@ type Column struct {
 	Truncated bool    `json:"truncated,omitempty"`
 }
 
-// Trace looks for the rows with s.ID in the tables, then in the binlog, and if there are none, for records with that id
-// in the rules' topics. For each record that it finds, it also reports the progress of the consumer groups. If
-// countCopies is false, Trace stops at the first record of each row, which is faster but does not count duplicates.
-func (v *Verifier) Trace(ctx context.Context, s outboxread.Selection, countCopies bool) (*Trace, error) {
-	trace, err := v.traceToKafka(ctx, s, countCopies)
-	if err == nil {
-		v.addConsumers(ctx, trace)
+// Trace looks for the rows with q.ID in the tables and the binlog, and if there are none, for records with that id in
+// the rules' topics. For each record that it finds, it also reports the progress of the consumer groups.
+func (v *Verifier) Trace(ctx context.Context, q TraceRequest) (*Trace, error) {
+	request := Request{
+		Selection: q.Selection, From: FromAuto, ListedStatuses: Statuses(),
+		StopsAtFirstRecord: !q.CountsCopies, GuessesColumn: q.IDColumn == "",
 	}
-	return trace, err
+	if request.GuessesColumn {
+		request.OtherIDColumns = q.EventIDColumns
+	}
+	trace, err := v.traceRows(ctx, request)
+
+	if err == nil && len(trace.Rows) == 0 && request.GuessesColumn && len(q.KeyColumns) > 0 {
+		byID := trace
+		request.IDColumn, request.OtherIDColumns = q.KeyColumns[0], q.KeyColumns[1:]
+		if trace, err = v.traceRows(ctx, request); err == nil {
+			trace.Notes, trace.NoColumn = union(byID.Notes, trace.Notes), byID.NoColumn && trace.NoColumn
+			trace.Incomplete = trace.Incomplete || byID.Incomplete && len(trace.Rows) == 0
+		}
+	}
+
+	if err == nil && len(trace.Rows) == 0 && !trace.NoColumn {
+		trace.Records, err = v.recordsWithID(ctx, q.Selection)
+		// An event's own record settles the question. A key may have further rows that were not published.
+		trace.Incomplete = trace.Incomplete && (len(trace.Records) == 0 || trace.Records[0].IsKey)
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	v.addConsumers(ctx, trace)
+	return trace, nil
 }
 
 // tracedVersion identifies one version of a row. A row in a table and its INSERT have the same version, unless the row
@@ -73,8 +118,8 @@ type tracedVersion struct {
 	content uint64
 }
 
-// traceToKafka does all of Trace except for looking up the consumer groups.
-func (v *Verifier) traceToKafka(ctx context.Context, s outboxread.Selection, countCopies bool) (*Trace, error) {
+// traceRows compares the rows that have the id in the request's columns with Kafka.
+func (v *Verifier) traceRows(ctx context.Context, q Request) (*Trace, error) {
 	trace := new(Trace)
 	var read []TracedRow                             // the rows, in the order of reading
 	var rules []map[rulehistory.PeriodSet]tracedRule // for each element of read, the rule and key by rule period
@@ -87,6 +132,7 @@ func (v *Verifier) traceToKafka(ctx context.Context, s outboxread.Selection, cou
 		shown, present := inTable[version]
 		if !present {
 			shown = newTracedRow(row)
+			shown.MatchedBy = q.IDColumns()[q.MatchingColumn(row)]
 		}
 		if !row.FromBinlog {
 			inTable[version] = shown
@@ -104,7 +150,7 @@ func (v *Verifier) traceToKafka(ctx context.Context, s outboxread.Selection, cou
 	report, err := compareNormalizing(ctx, func() *run {
 		trace.Rows, read, rules = []TracedRow{}, nil, nil // the comparison may be repeated, so start afresh
 		clear(inTable)
-		r := v.newRun(Request{Selection: s, From: FromAuto, ListedStatuses: Statuses(), StopsAtFirstRecord: !countCopies})
+		r := v.newRun(q)
 		r.onRow = onRow
 		return r
 	})
@@ -119,19 +165,31 @@ func (v *Verifier) traceToKafka(ctx context.Context, s outboxread.Selection, cou
 	}
 	// A trace by another column than the id (IDColumn) can match further rows that were deleted. Warn if it has found
 	// rows, but the binlog begins later than the requested range.
-	if since := report.BinlogSince; len(read) > 0 && s.IDColumn != "" && since.After(s.Since) {
+	if since := report.BinlogSince; len(read) > 0 && q.IDColumn != "" && since.After(q.Since) {
 		trace.Notes = append(trace.Notes, "deleted rows are shown only since "+formatTime(since)+", when the binlog begins")
 	}
 
-	if len(read) == 0 {
-		trace.Records, err = v.recordsWithID(ctx, s)
-		return trace, err
+	// An id names one row, so the searches that were left out do not matter once that row is found. For a key, the binlog
+	// makes up for them, as far as it goes back.
+	search := &report.run.source.search
+	trace.NoColumn = search.foundNoColumn()
+	if len(read) == 0 || q.IDColumn != "" {
+		trace.Notes = append(trace.Notes, search.skipped...)
+		trace.Incomplete = len(search.skipped) > 0 && (len(read) == 0 || report.BinlogSince.IsZero()) ||
+			report.Incomplete && len(read) == 0
 	}
 
+	hasRowID := slices.ContainsFunc(read, func(row TracedRow) bool { return row.MatchedBy == "" })
 	return trace, report.findings.each(ctx, func(e *entry) error {
 		// e.seq numbers the rows in the order of reading, from 1. A row and its INSERT share one finding. e.periods
 		// identifies the expected record that the comparison has chosen for the row.
 		row, rule := read[e.seq-1], rules[e.seq-1][e.periods]
+		if hasRowID && row.MatchedBy != "" { // the row's id takes precedence over another row's idempotency key
+			return nil
+		}
+		if e.commitMillis > 0 {
+			row.Committed = time.UnixMilli(e.commitMillis).UTC()
+		}
 		row.Finding = report.run.newFinding(e)
 		row.Rule, row.Key = rule.name, rule.key
 		trace.Rows = append(trace.Rows, row)

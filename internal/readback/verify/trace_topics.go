@@ -16,11 +16,11 @@ import (
 // which that is impossible, by scanning every topic that a rule could publish to. Trace looks for the records of an id
 // whose row is gone. The comparison looks for the record of a corrected row that was deleted, whose topic is unknown.
 
-// recordsWithID returns up to maxTraced records that have s.ID in an id header. If s.IDColumn is set, it checks the
-// header with that name instead.
+// recordsWithID returns up to maxTraced records that have s.ID in an id header, or if there are none, as their key. If
+// s.IDColumn names another column than id, it checks only the header with that name.
 func (v *Verifier) recordsWithID(ctx context.Context, s outboxread.Selection) (found []TracedRecord, err error) {
-	headers := v.IDHeaders
-	if s.IDColumn != "" {
+	headers := append([]string{"idempotency_key"}, v.IDHeaders...)
+	if s.IDColumn != "" && s.IDColumn != "id" {
 		headers = []string{s.IDColumn}
 	}
 	hasID := func(h *sarama.RecordHeader) bool {
@@ -28,11 +28,18 @@ func (v *Verifier) recordsWithID(ctx context.Context, s outboxread.Selection) (f
 	}
 
 	search := topicSearch{since: s.Since, hint: "--since makes this faster"}
+	var withKey []TracedRecord
 	err = v.readRuleTopics(ctx, search, func(m *sarama.ConsumerMessage) {
-		if len(found) < maxTraced && slices.ContainsFunc(m.Headers, hasID) {
-			found = append(found, TracedRecord{Location: Location{m.Topic, m.Partition, m.Offset}})
+		switch {
+		case len(found) < maxTraced && slices.ContainsFunc(m.Headers, hasID):
+			found = append(found, TracedRecord{Location: *locateRecord(0, m).inTopic(m.Topic)})
+		case len(withKey) < maxTraced && s.IDColumn == "" && string(m.Key) == s.ID:
+			withKey = append(withKey, TracedRecord{Location: *locateRecord(0, m).inTopic(m.Topic), IsKey: true})
 		}
 	})
+	if len(found) == 0 {
+		return withKey, err
+	}
 	return found, err
 }
 

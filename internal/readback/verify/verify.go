@@ -116,6 +116,9 @@ type Request struct {
 	// StopsAtFirstRecord stops reading Kafka once each row has an equal record with its id. Report.Duplicates and
 	// Finding.Copies may then be too low.
 	StopsAtFirstRecord bool
+	// GuessesColumn says that the user of a trace has not named the columns to search. A large table is then not searched
+	// by a column that has no index.
+	GuessesColumn bool
 	// Halted says that the relay has halted at the selected rows, so records from before their commits need not be read.
 	// It is meant for a request that lists ids and sets both StopsAtFirstRecord and Strict.
 	Halted HaltedAt
