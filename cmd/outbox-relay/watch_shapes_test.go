@@ -300,7 +300,7 @@ func (shape senderShape) check(s *watchSite) {
 	s.insertEach(events, shape.row)
 	s.sendEach(events, shape.record)
 	if shape.opaque {
-		holds(t, s.exits(1, s.command(s.replica)...), []string{"the records have no usable id", "Of 60 rows"})
+		holds(t, s.exits(6, s.command(s.replica)...), []string{"the records have no usable id", "Of 60 rows"})
 		return
 	}
 	if r := s.want(0, s.replica, nil); r.Counts.Delivered != int64(len(events)) {
@@ -456,8 +456,8 @@ func watchWhere(s *watchSite) {
 	if r := s.want(1, s.replica, findings{watch.Missing: {"13"}}, "--where", where); r.Counts.Rows != 19 {
 		t.Errorf("%+v", r)
 	}
-	holds(t, s.exits(1, s.command(s.replica, "--where", "FALSE")...), []string{"correct --where"})
-	holds(t, s.exits(1, s.command(s.replica, "--where", "nothing = 1")...), []string{"Unknown column"})
+	holds(t, s.exits(6, s.command(s.replica, "--where", "FALSE")...), []string{"correct --where"})
+	holds(t, s.exits(6, s.command(s.replica, "--where", "nothing = 1")...), []string{"Unknown column"})
 }
 
 func TestModulithsOwnListenersAreLeftOut(t *testing.T) {

@@ -80,7 +80,7 @@ func TestWatchBesideAWorkerThatDeletes(t *testing.T) {
 	s.sql("DELETE FROM %s WHERE id < 60")
 	s.want(6, s.reader, nil)
 	s.sql("DELETE FROM %s")
-	holds(t, s.exits(1, s.command(s.reader)...), []string{"has no rows in this period", "only the binlog has them"})
+	holds(t, s.exits(6, s.command(s.reader)...), []string{"has no rows in this period", "only the binlog has them"})
 }
 
 func TestWatchDoesNotCallTheBacklogOfAStoppedRelayMissing(t *testing.T) {
@@ -112,12 +112,12 @@ func TestWatchDoesNotGuess(t *testing.T) {
 		key, _ := watchedEvent(id)
 		s.send(s.message(nil, key, fmt.Sprintf(`{"customerId": %d}`, id%7)))
 	}
-	holds(t, s.exits(1, s.command(s.replica)...), []string{
+	holds(t, s.exits(6, s.command(s.replica)...), []string{
 		"the records have no usable id", "Of 20 rows and 20 sampled records",
 		"id as the records' value:$.customerId fits 18 of 20, but that may be chance", "no column equals a record's value",
 		"--id",
 	})
-	holds(t, s.exits(1, s.command(s.reader, "--id", "header:none")...), []string{"no sampled record has header:none"})
+	holds(t, s.exits(6, s.command(s.reader, "--id", "header:none")...), []string{"no sampled record has header:none"})
 
 	s.topic = s.k.NewTopic(t, 1, nil)
 	s.sql("UPDATE %s SET aggregate_type = 'bill' WHERE id = 4")

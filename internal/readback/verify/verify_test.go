@@ -97,7 +97,7 @@ func TestTablesThatShareATopicAndIDs(t *testing.T) {
 	s.relay()
 	s.verify(1, "1 delivered, 1:missing")
 	s.verify(1, "0 delivered, 1:missing", "--table", s.database+".outbox")
-	s.prints(1, "no table matches", "verify", "--table", "other.outbox")
+	s.prints(6, "no table matches", "verify", "--table", "other.outbox")
 }
 
 func TestAnotherSourcesRecordDoesNotStandInForARow(t *testing.T) {
@@ -422,7 +422,7 @@ func TestATableWithBinaryIDsAndNoTimeColumn(t *testing.T) {
 	s.relay()
 	s.verify(0, "1 delivered", "--since", "1h", "--from", "binlog")
 	s.verify(0, "1 delivered", "--since", "1h")
-	s.prints(1, "--time-column", "verify", "--since", "1h", "--from", "table")
+	s.prints(6, "--time-column", "verify", "--since", "1h", "--from", "table")
 	s.prints(0, "rule    tables[0]: topic "+s.topic+`, key a\x1b[2J`+"\nstatus  delivered\n"+
 		"record  topic "+s.topic+", partition 0, offset 0\n", "trace", id)
 	s.prints(1, "no row has id", "trace", "' OR ''='")
