@@ -48,7 +48,8 @@ func TestTraceAndWatchAnswerForTwoDifferentTables(t *testing.T) {
 	watch := func(table string, flags ...string) string {
 		return s.exits(0, append([]string{"watch", db + table, "--id", "header:id", "--id-column", "id"}, flags...)...)
 	}
-	holds(t, watch(".o"), []string{"topics     " + created + "\n", "late       not measurable", "delay      not measurable"})
+	holds(t, watch(".o"), []string{"topics     " + created + "\n",
+		"late       not measurable", "delay      not measurable"})
 	holds(t, watch(".o", "--json"), []string{`"late":null`})
 	holds(t, watch(".d"), []string{"topics     " + appended + "\n", "delay      p50"})
 
