@@ -27,7 +27,7 @@ const (
 	// gapDue is how long the status says that an examination is still running. Reading a long binlog can take an hour,
 	// and a deployment must not wait for that.
 	gapDue = 30 * time.Second
-	// maxGapRetry is the longest wait between two examinations of a gap.
+	// maxGapRetry is the longest wait between two quick examinations of a gap.
 	maxGapRetry = time.Minute
 )
 
@@ -127,22 +127,26 @@ func (g *openGaps) describeMeasurement(m measurements) {
 // examineGaps examines the session's gaps until all are closed, or until ctx ends.
 func (s *session) examineGaps(ctx context.Context) {
 	g := s.saver.gaps
-	lastAnswer := time.Now()
-	for attempts := 0; len(g.list()) > 0 && backoff.Sleep(ctx, backoff.Delay(attempts+1, minRetry, maxGapRetry)) == nil; {
+	lastAnswer, wait := time.Now(), minRetry
+	for attempts := 0; len(g.list()) > 0 && backoff.Sleep(ctx, wait) == nil; {
 		// An examination reads the stored checkpoint, which must show that the snapshot has ended.
 		if !s.mayMark() || g.history.last.Load().Snapshot.Reading() {
 			lastAnswer = time.Now()
 			continue
 		}
 
-		attempts++
-		g.began.CompareAndSwap(0, time.Now().UnixMilli())
+		began := time.Now()
+		g.began.CompareAndSwap(0, began.UnixMilli())
 		if err := g.examine(ctx, time.Since(lastAnswer) > gapPatience); err == nil {
 			lastAnswer = time.Now()
 		} else if ctx.Err() == nil {
 			s.log.Warn("cannot check whether a start or a change of rules has left out rows; retrying", "err", Sentence(err))
 		}
 		async.Notify(s.saver.requested)
+
+		// A gap can stay undecided for as long as a halt lasts, so a long examination must not keep MySQL busy.
+		attempts++
+		wait = max(backoff.Delay(attempts, minRetry, maxGapRetry), time.Duration(attempts-1)*time.Since(began))
 	}
 }
 

@@ -43,7 +43,7 @@ const reloadCheckTimeout = 2 * time.Minute
 // Reloader applies a changed configuration to the relays of a process. It checks the new rules of all sources before it
 // replaces any relay, so a mistake in the file leaves every relay running as it was.
 type Reloader struct {
-	reloadedCfg atomic.Pointer[config.Config] // see setup.RunOptions.Reloaded
+	running atomic.Pointer[[]*config.Config] // see setup.RunOptions.Running
 
 	startCfg *config.Config // the configuration with which the process started
 	log      *slog.Logger
@@ -67,7 +67,9 @@ func NewReloader(cfg *config.Config, log *slog.Logger, level *slog.LevelVar, reg
 			Name: "outbox_relay_config_reloads_total", Help: "Reloads of the configuration, by result: success or failure.",
 		}, []string{"result"}),
 	}
-	if each := cfg.Each(); len(each) > 1 {
+	each := cfg.Each()
+	r.running.Store(&each)
+	if len(each) > 1 {
 		r.audits = audit.NewGroup(cmp.Or(cfg.Audit.Delay, setup.DefaultAuditDelay), setup.SpoolDir(each[0]))
 	}
 
@@ -98,7 +100,7 @@ func NewReloader(cfg *config.Config, log *slog.Logger, level *slog.LevelVar, reg
 // Add returns the runner of one source. Call it for each of Config.Each in order, before the first Reload.
 func (r *Reloader) Add(source *config.Config, flags setup.RunOptions, log *slog.Logger) *Runner {
 	flags.Member, flags.Audits = r.leases.Add(flags.Identity(source).Name), r.audits
-	flags.Reloaded = &r.reloadedCfg
+	flags.Running = &r.running
 	runner := &Runner{
 		cfg: source, flags: flags, log: log, reloading: &r.inProgress, reloadError: &r.failure,
 		reportRevert: func(err error) { r.reportFailure(log, err) },
@@ -148,7 +150,7 @@ func (r *Reloader) Reload(ctx context.Context, load func() (*config.Config, erro
 
 	// Clear the last failure first, because a runner that reverts to its old rules stores a new failure.
 	r.failure.Store(nil)
-	r.reloadedCfg.Store(cfg)
+	r.running.Store(new(cfg.Each()))
 	r.apply(ctx, changed)
 	select {
 	case r.reloaded <- struct{}{}:

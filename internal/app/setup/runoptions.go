@@ -39,8 +39,8 @@ type RunOptions struct {
 
 	// Process is the configuration of the whole process, with all of its sources. It is nil with only one source.
 	Process *config.Config
-	// Reloaded has the configuration that has replaced Process at the last reload. It is nil outside a running relay.
-	Reloaded *atomic.Pointer[config.Config]
+	// Running has the sources of Process, or those of the last reload. It is nil outside a running relay.
+	Running *atomic.Pointer[[]*config.Config]
 
 	// The running process sets these.
 	Store  *checkpoint.Store // the open store, which outlives a reload; nil if there are no reloads
@@ -127,8 +127,8 @@ func (f RunOptions) Sources() []*config.Config {
 	switch {
 	case f.Process == nil:
 		return nil
-	case f.Reloaded != nil && f.Reloaded.Load() != nil:
-		return slices.Clone(f.Reloaded.Load().Each())
+	case f.Running != nil:
+		return slices.Clone(*f.Running.Load())
 	}
-	return slices.Clone(f.Process.Each())
+	return f.Process.Each()
 }

@@ -49,6 +49,9 @@ func (j *joiner) isFromExistingPublisher(e, record *entry) bool {
 		// Only the headers differ. If the rule omits the position header (hasNoPosition), the record could also be the
 		// relay's. The record is then accepted only if the row may be older than the relay's start.
 		return true
+	case j.isForSnapshotLoss() && sameKey && sameValue:
+		// After a lost checkpoint, the existing publisher is the relay itself, whose rules may have had other headers.
+		return true
 	}
 
 	// A trace only shows where the record is, so an equal key or an equal value is enough. The row must be from before the
