@@ -84,7 +84,7 @@ not be checked, for example because a server is unreachable, 64 usage, 78 config
 		"check only this partition of the MySQL table. Exit code 0 means that it is safe\n"+
 			"to drop: its rows are in Kafka, and no more rows can be added to it")
 	c.Flags().StringVar(&v.loss, "loss", "", "check only the rows of the possible losses with this id or reason")
-	c.Flags().BoolVar(&v.all, "all", false, "list every row that is not delivered, whatever its status")
+	c.Flags().BoolVar(&v.all, "all", false, "list every row that is not delivered, and every row that has duplicates")
 	c.Flags().BoolVar(&v.repair, "repair", false,
 		"publish the missing and different rows (out of order), then check again. Needs a\n"+
 			"selection such as --since or --ids, with at most 2,000,000 rows to publish. If\n"+
@@ -178,6 +178,7 @@ func (v *verification) verify(ctx context.Context, source *inspect.Inspector) er
 	}
 	if v.all {
 		q.ListedStatuses = slices.DeleteFunc(verify.Statuses(), func(s verify.Status) bool { return s == verify.Delivered })
+		q.ListedStatuses = append(q.ListedStatuses, verify.Duplicate)
 	}
 	v.noted = nil
 	began := time.Now()

@@ -36,6 +36,9 @@ func TestReplayRepeatsDeletedRowsOfARange(t *testing.T) {
 	s.equal("headers", slices.Delete(again.Headers, 4, 5), original.Headers)
 	s.equal("timestamp", again.Millis, original.Millis)
 	s.equal("duplicates", s.verify(0, "4 delivered").Duplicates, 2)
+	listed, _ := s.run(0, "verify", "--all")
+	s.equal("named duplicates", strings.Count(listed, "): Kafka has 1 more record of this row"), 2)
+	s.prints(0, "duplicate "+s.database+".outbox id 3 (topic "+s.topic+", partition 0, offset 1)", "verify", "--all")
 	after, _ := os.ReadFile(s.checkpointPath())
 	s.equal("checkpoint", after, before)
 }
