@@ -40,6 +40,7 @@ func (l *loader) accountForChanges(ctx context.Context, c *checkpoint.Checkpoint
 		Now: time.Now(), Tables: o.Tables, Narrowed: examiner.Narrowed(c), Elsewhere: examiner.Elsewhere(),
 	}
 
+	l.logRemoved(c)
 	added := gaps.Added(c, o.Tables)
 	switch {
 	case first && o.StartSnapshot:
@@ -54,7 +55,6 @@ func (l *loader) accountForChanges(ctx context.Context, c *checkpoint.Checkpoint
 		return nil, err
 	}
 
-	l.logRemoved(c)
 	plan := gaps.Account(c, change)
 	if len(plan.Snapshots) > 0 {
 		if !first {

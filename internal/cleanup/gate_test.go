@@ -24,7 +24,7 @@ var (
 const (
 	ofKafka = "kafka_truncated kafka_cluster kafka_marker"
 	ofAudit = ofKafka + " audit unaudited binlog_reset other_server"
-	ofAll   = ofAudit + " purged skipped unlogged start_latest unwatched_table"
+	ofAll   = ofAudit + " purged skipped unlogged start_latest before_snapshot unwatched_table"
 )
 
 // paths has every way in which a row is deleted, with all that stops it.

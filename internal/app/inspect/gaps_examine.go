@@ -201,7 +201,14 @@ func (g Gaps) compare(ctx context.Context, gap checkpoint.Gap) (e gaps.Evidence,
 		q.From, q.Until = verify.FromBinlog, gap.Until.Add(time.Microsecond)
 	}
 
-	report, err := in.Verifier(g.Flags.Sources()).Verify(ctx, q)
+	// A relay may start before a migration has created its table. Such a table has no rows, except in the binlog.
+	v := in.Verifier(g.Flags.Sources())
+	v.Rows.Tables = slices.DeleteFunc(slices.Clone(v.Rows.Tables), func(t outboxread.Table) bool {
+		name := router.TableName(t.Name)
+		return slices.Contains(setup.NamesOf(cfg), name.String()) && IsUnreadable(ctx, cfg, name)
+	})
+
+	report, err := v.Verify(ctx, q)
 	if errors.Is(err, verify.ErrNoDeletedRows) {
 		return e, nil
 	} else if err != nil {

@@ -126,6 +126,7 @@ func TestASnapshotAccountsForDeletedRows(t *testing.T) {
 			s.emit("aa")
 			s.sendAsOtherPublisher("a")
 		}},
+		"another table does not exist yet": {want: "s", before: func(s gapSite) { s.exec("DROP TABLE kept") }},
 		"no row was deleted, and the table was altered": {want: "as", before: func(s gapSite) {
 			s.exec("INSERT INTO moving (v) VALUES ('a'); ALTER TABLE moving DROP published_at, ADD n INT FIRST")
 		}},
@@ -138,7 +139,7 @@ func TestASnapshotAccountsForDeletedRows(t *testing.T) {
 				s.run()
 			}
 			c.before(s)
-			s.exec("INSERT INTO moving (v) VALUES ('s'); INSERT INTO kept (v) VALUES ('x')")
+			s.exec("INSERT INTO moving (v) VALUES ('s')")
 
 			config := s.withRules(", start: snapshot", s.rule("kept", ""), s.rule("moving", ", from: snapshot"))
 			if c.added {
