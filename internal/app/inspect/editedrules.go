@@ -61,8 +61,9 @@ func FindRuleEdits(ctx context.Context, cfg *config.Config, stored *checkpoint.C
 
 	earlier := *cfg
 	earlier.Tables = setup.RestoredRules(last)
-	in := Inspector{cfg: cfg, readerConfig: cfg, rows: rows}
-	edits := RuleEdits{Before: in.readerFor(&earlier), After: WithBinlog(rows, *cfg), Upgrade: setup.UpgradeChanges(last)}
+	own := ReaderConfig(cfg) // with the relay's identity, MySQL would disconnect the relay
+	in := Inspector{cfg: cfg, readerConfig: own, rows: rows}
+	edits := RuleEdits{Before: in.readerFor(&earlier), After: WithBinlog(rows, *own), Upgrade: setup.UpgradeChanges(last)}
 	if edits.Before != nil { // nil if the stored rules do not compile, as when a later release has written them
 		if edits.Upgrade { // the earlier release also left out the padding of ZEROFILL and FLOAT(M,D)
 			edits.Before = edits.Before.WithoutPadding()
