@@ -33,10 +33,13 @@ func FollowRenames(
 
 	// An earlier catch-up may be unfinished, and the position may now go back over transactions that it has already
 	// published. Remove these transactions from that catch-up, so that their rows are not published twice.
+	// The reader skips all other tables in such a catch-up, so its transactions count as passed although c is before them.
+	passed := c.GTIDSet.Clone()
 	for i := range h.Renames.Tables {
 		// Unread is set only for a table with a catch-up, and CaughtUp once that catch-up has finished.
 		if t := &h.Renames.Tables[i]; t.Unread != nil && !t.CaughtUp {
 			t.Unread = gtid.Minus(t.Unread, c.GTIDSet)
+			passed.AddSet(t.Passed)
 		}
 	}
 
@@ -44,9 +47,9 @@ func FollowRenames(
 	for from, to := range names {
 		t := &h.Renames.Tables[h.Renames.Waiting(from, to)]
 
-		// t.Read ends with the rename, so the table had no rule in the remaining transactions of c. If some of them have been
+		// t.Read ends with the rename, so the table had no rule in the later transactions. If some of them have been
 		// purged, their rows cannot be read again, which is a possible loss.
-		unread := gtid.Minus(c.GTIDSet, t.Read)
+		unread := gtid.Minus(passed, t.Read)
 		if !gtid.Intersect(unread, oldest).IsEmpty() {
 			since := from.String() + " was renamed to " + to.String() + ", and before its rule was changed"
 			if t.LeftBehind() {
@@ -61,7 +64,7 @@ func FollowRenames(
 
 		// Set up a catch-up for the transactions that the binlog still has. The reader needs t.Layout to decode their rows.
 		if unread = gtid.Minus(unread, oldest); !unread.IsEmpty() {
-			t.Passed, t.Unread = gtid.Minus(gtid.Minus(c.GTIDSet, t.Resume), oldest), unread
+			t.Passed, t.Unread = gtid.Minus(gtid.Minus(passed, t.Resume), oldest), unread
 			position.Subtract(t.Passed)
 			c.Columns = binlog.ColumnsForCatchUp(c.Columns, c.GTIDSet, binlog.TableName(to), t.Layout)
 		}
