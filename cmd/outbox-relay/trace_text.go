@@ -28,11 +28,13 @@ func traceLines(q verify.TraceRequest, trace *verify.Trace, hasBinlog bool) (lin
 	// A small number is often the id of both a row and an aggregate. The command that a problem prints has the id of a row
 	// and its table, so that id cannot be meant as an aggregate's.
 	isNumber := strings.Trim(q.ID, "0123456789") == ""
-	if isNumber && len(trace.Rows) > 0 && trace.Rows[0].MatchedBy == "" && q.Table.Name == "" {
-		for _, column := range q.KeyColumns {
-			lines = append(lines, fmt.Sprintf("note: %s was treated as a row's id; for the events with that key, "+
-				"add --column %s", q.ID, quote.Shell(column)))
-		}
+	var flags []string
+	for _, column := range q.KeyColumns {
+		flags = append(flags, "--column "+quote.Shell(column))
+	}
+	if isNumber && len(flags) > 0 && len(trace.Rows) > 0 && trace.Rows[0].MatchedBy == "" && q.Table.Name == "" {
+		lines = append(lines, fmt.Sprintf("note: %s was treated as a row's id; for the events with that key, add %s",
+			q.ID, strings.Join(flags, " or ")))
 	}
 	return lines
 }
