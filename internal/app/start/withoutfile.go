@@ -133,7 +133,8 @@ func showsNoRow(c *checkpoint.Checkpoint) bool {
 	}
 
 	// A first start reports that it may have left out rows if it cannot read a table, and so does the next first start.
-	if slices.ContainsFunc(c.Losses, func(l loss.Loss) bool { return l.Reason != loss.StartLatest }) {
+	isLater := func(l loss.Loss) bool { return l.Reason != loss.StartLatest && l.Reason != loss.BeforeSnapshot }
+	if slices.ContainsFunc(c.Losses, isLater) {
 		return false
 	}
 	for _, s := range h.Starts {
