@@ -51,7 +51,7 @@ func Run(ctx context.Context, cfg *config.Config, f setup.RunOptions) (*prefligh
 	}
 	if passed(checks.Source, checks.Login) {
 		report.Items = slices.Concat(report.Items,
-			checkDeleting(ctx, cfg, stored), checkTopicsOutlast(ctx, cfg, report.Items))
+			checkDeleting(ctx, cfg, f, stored), checkTopicsOutlast(ctx, cfg, report.Items))
 		report.Items = withoutOrderOfEmptyTables(ctx, report.Items, cfg)
 		report.Items = withReview(ctx, report.Items, cfg, f, stored)
 		report.Items = withRowTopics(report.Items, sampleRowTopics(ctx, cfg, stored), stored)

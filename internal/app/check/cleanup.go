@@ -10,6 +10,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
+	"outbox-relay/internal/app/inspect"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/cleanup/afterpublish"
 	"outbox-relay/internal/kafka/kafkaread"
@@ -18,6 +19,7 @@ import (
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/checks"
 	"outbox-relay/internal/support/quote"
+	"outbox-relay/internal/table/gaps"
 	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/table/pendingrows"
 	"outbox-relay/internal/table/rulehistory"
@@ -139,19 +141,29 @@ func checkUnmatched(ctx context.Context, cfg *config.Config, stored *checkpoint.
 const binlogMargin = 2
 
 // checkDeleting returns the findings of check about action: delete, and about a move away from it. stored may be nil.
-func checkDeleting(ctx context.Context, cfg *config.Config, stored *checkpoint.Checkpoint) []preflight.Item {
+func checkDeleting(
+	ctx context.Context, cfg *config.Config, f setup.RunOptions, stored *checkpoint.Checkpoint,
+) []preflight.Item {
 	o := setup.CommandMarking(cfg)
 	results := markedRows(ctx, cfg, stored)
 	if delay := o.Rules.Delay(); delay > 0 {
 		results = append(results, checkBinlogOutlasts(ctx, cfg, delay)...)
 	}
-	if stored != nil && afterpublish.HasDelayedDeletes(stored.Marking) && !setup.WritesRows(o.Rules) {
+	if stored != nil && afterpublish.HasDelayedDeletes(stored.Marking) && !setup.WritesRows(o.Rules) &&
+		!onlyMovesRules(cfg, f, stored) {
 		results = append(results, checks.New(checks.Warning, "waiting rows", "",
 			"some published rows are still waiting for a delayed delete; without after_publish, they will stay "+
 				"in their tables",
 			problem.Do("to delete them now, run the relay once with action: delete and no retention")))
 	}
 	return areaMarking.items(results)
+}
+
+// onlyMovesRules reports whether some tables have lost their rules in cfg, and all of them have moved to other sources.
+// Those sources then delete the rows that are waiting.
+func onlyMovesRules(cfg *config.Config, f setup.RunOptions, stored *checkpoint.Checkpoint) bool {
+	gone := gaps.Outside(stored.Tables, setup.NamesOf(cfg))
+	return len(gone) > 0 && len(gaps.Outside(gone, inspect.Gaps{Config: cfg, Flags: f}.Elsewhere())) == 0
 }
 
 // checkBinlogOutlasts compares the binlog retention with the delay. Another check reports one that is unknown.

@@ -31,7 +31,7 @@ func (g Gaps) Examine(ctx context.Context, gap checkpoint.Gap) (e gaps.Evidence,
 	case gap.Cause == checkpoint.GapMoved:
 		e, err = g.examineMove(ctx, gap)
 	case gap.Cause == checkpoint.GapDeleted:
-		e, err = g.compare(ctx, gap)
+		e, err = g.examineDeleted(ctx, gap)
 	case g.Config.Source.Polls():
 		e, err = g.examinePending(ctx, gap)
 	case gap.After == nil:
@@ -45,6 +45,17 @@ func (g Gaps) Examine(ctx context.Context, gap checkpoint.Gap) (e gaps.Evidence,
 		return gaps.Evidence{Obstacle: err.Error()}, nil
 	}
 	return e, err
+}
+
+// examineDeleted compares the rows of a gap with Kafka. During a catch-up they would seem to be in flight, although the
+// relay skips them, so examineDeleted first waits for that to end.
+func (g Gaps) examineDeleted(ctx context.Context, gap checkpoint.Gap) (gaps.Evidence, error) {
+	const includeFinished = false
+	c, err := setup.ReadCheckpoint(ctx, g.Config)
+	if err != nil || len(rulehistory.RenamesOf(rulehistory.Decode(c.RuleHistory)).CatchUps(includeFinished)) > 0 {
+		return gaps.Evidence{Undecided: true}, err
+	}
+	return g.compare(ctx, gap)
 }
 
 // examineMove waits until the other source has stored a checkpoint with the moved rule.

@@ -29,7 +29,7 @@ type entryStore struct {
 	filter             *bloomFilter  // recognizes most of the records that no row needs
 	targets            searchTargets // the rows to find, if the comparison may stop at each row's first record
 
-	hasRowDeletedBeforeStart bool // see entry.wasDeletedBeforeStart
+	hasDeletedRow bool // see wasDeletedBeforeSnapshot
 }
 
 // addRow adds a row to the comparison. pair is a hash that a table's row shares with its INSERT.
@@ -63,7 +63,7 @@ func (s *entryStore) forwardRow(ctx context.Context, e *entry, pair uint64) erro
 // add adds an entry to the last stage, from which joinByContent reads. Within a group of equal content, the rank puts
 // records before the rows that may use them, and keeps records with the same position (origin) together.
 func (s *entryStore) add(ctx context.Context, e *entry) error {
-	s.hasRowDeletedBeforeStart = s.hasRowDeletedBeforeStart || e.wasDeletedBeforeStart()
+	s.hasDeletedRow = s.hasDeletedRow || s.wasDeletedBeforeSnapshot(e)
 	return s.entries.add(ctx, e.content, e.rank(e.origin), e)
 }
 

@@ -210,7 +210,7 @@ func (b *recordBuilder) buildForPeriods(ctx context.Context, row *outboxread.Row
 	// The exception is a row that they ignore, and that was already waiting under earlier rules.
 	var waited rulehistory.PeriodSet
 	if err == nil && (!isPending || d.routing.has(matchesNoRule)) {
-		waited = b.waitingPeriods(row)
+		waited = b.waitingPeriod(row)
 	}
 	if isPending && waited == 0 {
 		return err

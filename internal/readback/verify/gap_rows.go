@@ -27,10 +27,14 @@ func (p *runParams) isForSnapshotLoss() bool {
 	return p.request.Loss != nil && p.request.Loss.Reason == loss.BeforeSnapshot
 }
 
-// wasDeletedBeforeStart reports whether e is an INSERT from before the relay began to publish its table, whose row is
-// gone. The result is valid only after the rows have been paired with their INSERTs.
-func (e *entry) wasDeletedBeforeStart() bool {
-	return e.isOnlyInBinlog() && e.mayPrecedeStart() && !e.routing.has(matchesNoRule)
+// wasDeletedBeforeSnapshot reports whether e is an INSERT that the snapshot of the request's loss should have replaced,
+// and whose row is gone. The result is valid only after the rows have been paired with their INSERTs.
+func (p *runParams) wasDeletedBeforeSnapshot(e *entry) bool {
+	if !p.isForSnapshotLoss() || !e.isOnlyInBinlog() || e.routing.has(matchesNoRule) {
+		return false
+	}
+	// The history is not enough, because the catch-up of another table moves every start back.
+	return e.mayPrecedeStart() || e.commitMillis <= p.request.Loss.To.UnixMilli()
 }
 
 // dropHeaders reduces the content of e to its topic, key and value.
@@ -52,9 +56,9 @@ func (b *recordBuilder) addExistingPublishersRecord(d *expectedSet) {
 	d.alternatives = append(d.alternatives, bare)
 }
 
-// waitingPeriods returns the periods whose rules may have been about to publish a row that an open possible loss
-// covers. The relay passed the row only after those periods had ended.
-func (b *recordBuilder) waitingPeriods(row *outboxread.Row) (periods rulehistory.PeriodSet) {
+// waitingPeriod returns the period in which a row was written, if an open possible loss says that the row may have
+// waited until that period had ended. Otherwise it returns the empty set.
+func (b *recordBuilder) waitingPeriod(row *outboxread.Row) rulehistory.PeriodSet {
 	written := time.UnixMicro(row.Micros)
 	covers := func(l loss.Loss) bool {
 		inPeriod := !row.FromBinlog || !written.Before(l.From) && !l.EndedBefore(written)
@@ -68,8 +72,8 @@ func (b *recordBuilder) waitingPeriods(row *outboxread.Row) (periods rulehistory
 
 	for i, p := range b.ruleHistory.history.Periods {
 		if p.End != nil && p.End.At >= written.UnixMilli() {
-			periods |= 1 << i
+			return 1 << i
 		}
 	}
-	return periods
+	return 0
 }

@@ -31,6 +31,7 @@ type leftoverFacts struct {
 	hasTime          bool // the row has a time of its own, so its age is known even without a record
 	isPending        bool // the row is not marked as failed
 	wasDiscarded     bool // the relay left the row unpublished on purpose, for example because of a skip
+	wasInherited     bool // the row's rule has moved here from another source, and a relay has published its record
 	looksAlreadySent bool // a column suggests that another publisher has sent the row
 }
 
@@ -46,12 +47,13 @@ const (
 )
 
 // decide returns the action for the row. If keepsRowsBeforeStart is set, a row from before the relay's first start is
-// kept even if it is in Kafka, unless the relay's snapshot published it.
+// kept even if it is in Kafka, unless the relay's snapshot or its rule's previous source published it.
 //
 // Only the second case deletes, and the first case overrides it. The remaining cases all keep the row, and differ only
 // in what the operator is told.
 func (f leftoverFacts) decide(keepsRowsBeforeStart bool) leftoverAction {
-	predatesRelay := keepsRowsBeforeStart && f.historyCoverage == rulehistory.BeforeStart && !f.record.isFromSnapshot
+	isOwn := f.record.isFromSnapshot || f.wasInherited
+	predatesRelay := keepsRowsBeforeStart && f.historyCoverage == rulehistory.BeforeStart && !isOwn
 
 	switch {
 	case f.record.isTooRecent, f.status == InFlight:
@@ -107,6 +109,7 @@ func (j *joiner) leftoverFactsOf(e *entry, status Status) leftoverFacts {
 		status: status, record: e.match, historyCoverage: e.historyCoverage, hasTime: e.writtenMillis > 0,
 		isPending:    e.state.has(isUnmarked),
 		wasDiscarded: j.isDiscardedLeftover(e, status), looksAlreadySent: j.trustsSentColumn(e, status),
+		wasInherited: e.recordOrigin != 0 && j.builder.ruleHistory.history.HasInherited(j.tables.list[e.table].name),
 	}
 }
 

@@ -44,6 +44,19 @@ func TestCompactionProvesNoRowThatTheRelayMayNotHavePublished(t *testing.T) {
 	}
 }
 
+func TestARowFromBeforeTheStartIsDeletedIfItsRuleHasMoved(t *testing.T) {
+	t.Parallel()
+	for inherited, want := range map[bool]leftoverAction{false: actionReport, true: actionDelete} {
+		f := leftoverFacts{
+			status: Delivered, record: recordMatch{sameID: true, sameContent: true}, isPending: true,
+			historyCoverage: rulehistory.BeforeStart, wasInherited: inherited,
+		}
+		if got := f.decide(true); got != want {
+			t.Errorf("inherited is %t: the fate is %d", inherited, got)
+		}
+	}
+}
+
 // leftoverCase begins as a pending row that is due, and its record.
 type leftoverCase struct {
 	row, record entry

@@ -85,7 +85,7 @@ func (j *joiner) lossScopeOf(e *entry, found Status) lossScope {
 		s.idWasReused = e.commitMillis != 0 && l.EndedBefore(time.UnixMilli(e.commitMillis).Add(-auditClockMargin))
 	case found != Delivered:
 		s.lossIsElsewhere = !lossIncludesTable(*l, j.tables.list[e.table].parsed) || !j.lossIncludesTopic(e) ||
-			j.isForSnapshotLoss() && !e.wasDeletedBeforeStart()
+			j.isForSnapshotLoss() && !j.wasDeletedBeforeSnapshot(e)
 		s.isAbsentWithoutTruncation = j.isForTruncation() && j.isAbsentWithoutTruncation(e)
 		s.isOutsideLoss = j.isOutsideLoss(e)
 		s.absenceMayBeExpected = e.joined.has(absenceMayBeExpected)

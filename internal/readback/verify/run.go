@@ -60,7 +60,7 @@ func (r *run) compare(ctx context.Context) (*Report, error) {
 	if err := r.finishRows(ctx, scanned); err != nil {
 		return nil, err
 	}
-	if r.request.OnlyIfRowsWereDeleted && !r.store.hasRowDeletedBeforeStart && !r.source.hasUnreadableBinlog {
+	if r.request.OnlyIfRowsWereDeleted && !r.store.hasDeletedRow && !r.source.hasUnreadableBinlog {
 		return nil, ErrNoDeletedRows
 	}
 	return r.readKafkaAndJoin(ctx, func() error { return r.addInFlight(ctx, position, scanned) })

@@ -63,6 +63,12 @@ func Conclude(g checkpoint.Gap, e Evidence, published []string) (losses []loss.L
 		what = "were deleted before the snapshot could read them"
 	}
 
+	// The list of losses merges those of one gap and keeps one detail, so each detail has the total.
+	var total int64
+	for _, missing := range e.Missing {
+		total += missing.Count
+	}
+
 	for _, table := range g.Tables {
 		l, missing := Suspicion(g), e.Missing[table]
 		l.Tables = []string{table}
@@ -73,7 +79,7 @@ func Conclude(g checkpoint.Gap, e Evidence, published []string) (losses []loss.L
 			continue
 		default:
 			l.From, l.To = missing.First, missing.Last
-			l.Detail = "Kafka has no record of rows that " + what + " (" + quote.Count(missing.Count, "row") + ")"
+			l.Detail = "Kafka has no record of rows that " + what + " (" + quote.Count(total, "row") + ")"
 		}
 
 		// A table without a rule also loses its later rows.

@@ -267,6 +267,63 @@ func TestAMovedRuleContinuesWhereItsSourceStopped(t *testing.T) {
 }
 
 //tier:long
+func TestSeveralRulesMoveBesideANewTable(t *testing.T) {
+	t.Parallel()
+	s := newGapSite(t)
+	s.exec("CREATE TABLE a_moving LIKE moving; CREATE TABLE new LIKE moving")
+	const deletes = ", after_publish: {action: delete, retention: 15s}"
+	other := func(table string) string { return strings.Replace(s.rule("kept", deletes), ".kept", "."+table, 1) }
+	moved := other("a_moving") + ", " + s.rule("moving", deletes)
+	entry := func(name, rules string) string {
+		const format = "\n  - {name: %s, address: %q, start: snapshot, tables: [%s]}"
+		return fmt.Sprintf(format, name, sandbox.SharedMySQL(t).Addr(), rules)
+	}
+
+	s.configure("", "sources:"+entry("old", s.rule("kept", "")+", "+moved))
+	s.relay = start(t, s.Site, s.options)
+	waitOverview(t, s.relay, "it has caught up", func(v relay.Overview) bool { return v.Sources[0].CaughtUp })
+	s.exec("INSERT INTO moving (v) VALUES ('a')")
+	s.awaitValues("a")
+	stop(t, s.relay)
+
+	s.emit("b")
+	s.exec("INSERT INTO a_moving (v) VALUES ('x'); INSERT INTO new (id, v) VALUES (9, 'y'); DELETE FROM new")
+	s.configure("", "sources:"+entry("old", s.rule("kept", ""))+entry("new", moved+", "+other("new")))
+	s.relay = start(t, s.Site, s.options)
+	s.awaitValues("ab")
+	waitOverview(t, s.relay, "the new table's row is reported", func(v relay.Overview) bool {
+		losses := v.Sources[1].PossibleLosses
+		return len(losses) == 1 && slices.Equal(losses[0].Tables, []string{s.Database() + ".new"})
+	})
+
+	// The new source also deletes the row that the old source has published.
+	commandSays(t, s.relay, 0, "is resolved", "fix", "--yes", "--source", "new")
+	s.await("SELECT COUNT(*) FROM moving", "0")
+}
+
+//tier:long
+func TestThePreviewOfAnEditLeavesTheRelayConnected(t *testing.T) {
+	t.Parallel()
+	s := newGapSite(t)
+	config := s.withRules(", start: snapshot", s.rule("moving", ""))
+	s.run()
+	s.emit("a")
+	s.awaitValues("a")
+
+	file := t.TempDir() + "/new.yaml"
+	sandbox.Require(t, os.WriteFile(file, []byte(strings.Replace(config, `key: "{k}"`, `key: "{id}"`, 1)), 0o600))
+	sandbox.Eventually(t, "check has read the row from the binlog", func() bool {
+		out, _ := exec.CommandContext(t.Context(), s.relay.Cmd.Path, "check", "--config", file).Output()
+		return strings.Contains(string(out), "changes the key")
+	})
+	s.emit("b")
+	s.awaitValues("ab")
+	if log := s.relay.Log(); strings.Contains(log, "source connection lost") {
+		t.Error(log)
+	}
+}
+
+//tier:long
 func TestNarrowingARuleReportsItsWaitingRows(t *testing.T) {
 	inBothModes(t, func(t *testing.T, polls bool) {
 		t.Helper()
