@@ -81,7 +81,8 @@ func (g Gaps) examineMove(ctx context.Context, gap checkpoint.Gap) (gaps.Evidenc
 
 var errFound = errors.New("a row was found")
 
-// examineWaiting compares the rows of a gap with Kafka, if the binlog has a row that today's rules pass over.
+// examineWaiting compares the rows of a gap with Kafka, if it has any. It does not matter whether today's rules match
+// them, because a later edit may have restored a rule after the relay had passed over its rows.
 func (g Gaps) examineWaiting(ctx context.Context, gap checkpoint.Gap) (gaps.Evidence, error) {
 	cfg, err := g.withRulesOf(ctx, gap)
 	if err != nil {
@@ -95,13 +96,9 @@ func (g Gaps) examineWaiting(ctx context.Context, gap checkpoint.Gap) (gaps.Evid
 	own.Source.Addresses, own.Source.OnStatementWrite = []string{rows.Login.Address}, config.PolicyIgnore
 	rows = WithBinlog(rows, *own)
 
-	var rec router.Record
 	selection := outboxread.Selection{Until: gap.Until.Add(time.Microsecond)}
 	err = rows.ReadAfter(ctx, &checkpoint.Checkpoint{GTIDSet: gap.After}, selection, func(row *outboxread.Row) error {
-		table := router.TableName(rows.TableOf(row)).String()
-		outcome, _ := rows.Route(row, row.Micros, &rec)
-		passedOver := outcome == router.Ignored || !router.Watches(setup.NamesOf(g.Config), table)
-		if !passedOver || !router.Watches(gap.Tables, table) {
+		if !router.Watches(gap.Tables, router.TableName(rows.TableOf(row)).String()) {
 			return nil
 		}
 		gap.Since = time.UnixMicro(row.Micros)

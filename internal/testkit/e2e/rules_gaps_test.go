@@ -358,6 +358,31 @@ func TestNarrowingARuleReportsItsWaitingRows(t *testing.T) {
 }
 
 //tier:long
+func TestRestoringARuleDoesNotHideTheRowsThatWereIgnored(t *testing.T) {
+	t.Parallel()
+	s := newGapSite(t)
+	s.withRules(", start: snapshot", s.rule("moving", ""))
+	s.run()
+	s.exec("INSERT INTO moving (v, typo) VALUES ('w', 'x')")
+	s.listed(problem.TopicStalled)
+	sandbox.Eventually(t, "the stall is stored", func() bool {
+		out, err := s.relay.Command(testContext(t), "checkpoint", "show", "--json")
+		return err == nil && strings.Contains(out.Stdout, `"latest_micros"`)
+	})
+	stop(t, s.relay)
+
+	// This relay passes over the row. It normally stops before it has examined the gap.
+	s.withRules(", start: snapshot", s.rule("moving", ", otherwise: ignore, when_not: {v: [w]}"))
+	s.relay = start(t, s.Site, s.options)
+	waitStatus(t, s.relay, "it has passed the row", func(st relay.Status) bool { return st.Ready && st.CaughtUp })
+	stop(t, s.relay)
+
+	s.withRules(", start: snapshot", s.rule("moving", ""))
+	s.run()
+	s.listed(problem.PossibleLoss)
+}
+
+//tier:long
 func TestRemovingADrainedTableDuringAStallIsQuiet(t *testing.T) {
 	t.Parallel()
 	s := newGapSite(t)
