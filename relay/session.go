@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -167,7 +168,8 @@ func (s *session) attachAuditAndMarking(c *checkpoint.Checkpoint) error {
 	}
 
 	if s.opts.AfterPublish == nil {
-		if afterpublish.HasDelayedDeletes(c.Marking) {
+		isMove := func(g checkpoint.Gap) bool { return g.Cause == checkpoint.GapMoved } // the other source deletes them
+		if afterpublish.HasDelayedDeletes(c.Marking) && !slices.ContainsFunc(c.Gaps, isMove) {
 			s.log.Warn("after_publish was removed, so the rows that waited to be deleted stay; see docs/run/cleanup.md")
 		}
 		return nil

@@ -65,6 +65,7 @@ func Run(ctx context.Context, cfg *config.Config, f setup.RunOptions) (*prefligh
 			}
 		}
 	}
+	report.Items = withoutTracesOfPreviousSource(report.Items, inspect.Gaps{Config: cfg, Flags: f}.Departing(ctx))
 	report.Items = slices.Concat(withStartWarning(report.Items, cfg),
 		checkBacklog(ctx, cfg), checkTracing(ctx, cfg), checkAudit(ctx, cfg, report.Items))
 	report.Items = append(report.Items, checkCertificates(setup.Certificates(cfg, nil), time.Now())...)

@@ -59,6 +59,16 @@ func (g Gaps) Offered(ctx context.Context) (offers []checkpoint.Gap, _ error) {
 	return offers, nil
 }
 
+// Departing returns the tables and patterns that other sources have in their checkpoints, but no longer in their rules.
+func (g Gaps) Departing(ctx context.Context) (names []string) {
+	for _, other := range g.heirs() {
+		if c, err := setup.ReadCheckpoint(ctx, other); err == nil { // the checks of that source report the error
+			names = append(names, gaps.Outside(c.Tables, setup.NamesOf(other))...)
+		}
+	}
+	return names
+}
+
 // NotInherited returns those of some new tables and patterns that would not continue where another source stopped.
 func (g Gaps) NotInherited(ctx context.Context, added []string) []string {
 	offers, _ := g.Offered(ctx) // the relay reports the error when it starts

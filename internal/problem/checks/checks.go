@@ -42,6 +42,9 @@ const (
 	CoverageOf = "coverage of" // which rows of one table the audit can read
 	SnapshotOf = "snapshot of" // a snapshot can read one table
 
+	Pollers   = "pollers"     // no other relay polls one table
+	OldRowsOf = "old rows of" // one table has no leftover rows
+
 	TopicExists   = "topic exists"   // a topic that recent rows use exists, or will be created
 	TopicWritable = "topic writable" // the user may write to a topic that recent rows use
 )

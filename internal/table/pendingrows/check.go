@@ -138,11 +138,11 @@ func (l *layout) checkPolling(ctx context.Context, o *Options, c *conn) (finding
 	}
 	switch detail, remedy := r.describe(); {
 	case r.splitsRows():
-		add(checks.Failed, "pollers", detail, remedy)
+		add(checks.Failed, checks.Pollers, detail, remedy)
 	case detail != "":
-		add(checks.Warning, "pollers", detail, remedy)
+		add(checks.Warning, checks.Pollers, detail, remedy)
 	case shared:
-		add(checks.Warning, "pollers", "two relays with different names poll its rows "+sharingRisk, sharingRemedy)
+		add(checks.Warning, checks.Pollers, "two relays with different names poll its rows "+sharingRisk, sharingRemedy)
 	}
 
 	if f := l.defaultFinding(); f != nil {

@@ -32,7 +32,7 @@ func CheckLeftovers(ctx context.Context, o Options, age time.Duration) (findings
 				fate = "the relay deletes only rows that were inserted after its first start and that it finds in Kafka"
 			}
 			what := fmt.Sprintf("at least %s pending; %s", quote.Counted(n, "row is", "rows are"), fate)
-			findings = append(findings, checks.New(checks.Warning, "old rows of", l.Name.String(), what,
+			findings = append(findings, checks.New(checks.Warning, checks.OldRowsOf, l.Name.String(), what,
 				problem.Run(problem.Fix, "once the relay is running, mark or delete the rows that are already in Kafka with",
 					"outbox-relay fix")))
 		}
