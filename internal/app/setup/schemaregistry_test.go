@@ -54,7 +54,7 @@ func TestTheRegistryTakesBearerTokens(t *testing.T) {
 func TestTheRegistryGetsConfluentCloudsClusterAndIdentityPool(t *testing.T) {
 	t.Parallel()
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.Header.Get("target-sr-cluster") != "lsrc-1" || r.Header.Get("Confluent-Identity-Pool-Id") != "pool-2" {
+		if r.Header.Get("Target-Sr-Cluster") != "lsrc-1" || r.Header.Get("Confluent-Identity-Pool-Id") != "pool-2" {
 			w.WriteHeader(http.StatusUnauthorized)
 		}
 		fmt.Fprint(w, `["AVRO"]`)

@@ -188,8 +188,8 @@ func TestAccount(t *testing.T) {
 func TestConclude(t *testing.T) {
 	t.Parallel()
 	var found Evidence
-	for _, minutes := range []time.Duration{-20, -30, -10, -15} {
-		found.Add("x.a", noon.Add(minutes*time.Minute))
+	for _, minutes := range []int{-20, -30, -10, -15} {
+		found.Add("x.a", noon.Add(time.Duration(minutes)*time.Minute))
 	}
 
 	for name, c := range map[string]struct {

@@ -192,6 +192,7 @@ var rules = []rule{
 	{name: "internal/adopt/watch", imports: []string{
 		"binlog", "binlog/*", "internal/support/extsort", "internal/readback/outboxread", "internal/kafka/kafkaread",
 		"internal/mysql/jsonpath", "internal/mysql/mysqlconn", "internal/mysql/sqltoken", "internal/table/rowscan",
+		"router",
 	}},
 	{name: "internal/adopt/takeover", imports: []string{
 		"binlog", "binlog/*", "router", "relay/kafka", "internal/readback/outboxread", "internal/kafka/republish",
