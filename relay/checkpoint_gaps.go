@@ -24,6 +24,8 @@ import (
 const (
 	// gapPatience is how long an examination may keep failing before its gap becomes a possible loss.
 	gapPatience = 10 * time.Minute
+	// obstaclePatience is the same for a refusal or an unreadable binlog, which a purge can cause for a moment.
+	obstaclePatience = 15 * time.Second
 	// gapDue is how long the status says that an examination is still running. Reading a long binlog can take an hour,
 	// and a deployment must not wait for that.
 	gapDue = 30 * time.Second
@@ -137,7 +139,7 @@ func (s *session) examineGaps(ctx context.Context) {
 
 		began := time.Now()
 		g.began.CompareAndSwap(0, began.UnixMilli())
-		if err := g.examine(ctx, time.Since(lastAnswer) > gapPatience); err == nil {
+		if err := g.examine(ctx, time.Since(lastAnswer)); err == nil {
 			lastAnswer = time.Now()
 		} else if ctx.Err() == nil {
 			s.log.Warn("cannot check whether a start or a change of rules has left out rows; retrying", "err", Sentence(err))
@@ -150,16 +152,18 @@ func (s *session) examineGaps(ctx context.Context) {
 	}
 }
 
-// examine examines each open gap once, and closes those for which it has a result. With lastAttempt, an error counts
-// as a result too. Calls must not overlap.
-func (g *openGaps) examine(ctx context.Context, lastAttempt bool) (failed error) {
+// examine examines each open gap once, and closes those for which it has a result. failingFor is how long the
+// earlier attempts have been failing. Calls must not overlap.
+func (g *openGaps) examine(ctx context.Context, failingFor time.Duration) (failed error) {
 	var remaining []checkpoint.Gap
 	for _, gap := range g.list() {
 		evidence, err := g.examiner.Examine(ctx, gap)
 		switch {
 		case ctx.Err() != nil:
 			evidence = gaps.Evidence{Undecided: true}
-		case err != nil && lastAttempt:
+		case evidence.Obstacle != "" && failingFor < obstaclePatience:
+			evidence, failed = gaps.Evidence{Undecided: true}, errors.Join(failed, errors.New(evidence.Obstacle))
+		case err != nil && failingFor >= gapPatience:
 			evidence = gaps.Evidence{Obstacle: Sentence(err)}
 		case err != nil:
 			evidence, failed = gaps.Evidence{Undecided: true}, errors.Join(failed, err)
@@ -182,10 +186,9 @@ func (g *openGaps) examine(ctx context.Context, lastAttempt bool) (failed error)
 }
 
 // examineGapsBeforeExit gives the gaps their examination under UntilCaughtUp, where the session ends as soon as its
-// rows are published. A gap that stays open is left to the next run.
+// rows are published. An obstacle counts at once, and a gap that stays open is left to the next run.
 func (s *session) examineGapsBeforeExit(ctx context.Context) error {
-	const lastAttempt = false
-	if err := s.saver.gaps.examine(ctx, lastAttempt); err != nil {
+	if err := s.saver.gaps.examine(ctx, obstaclePatience); err != nil {
 		s.log.Warn("cannot check whether a start or a change of rules has left out rows", "err", Sentence(err))
 	}
 	if s.committer != nil {

@@ -218,7 +218,7 @@ func TestVerifyDoesNotDenyRecordsThatHaveNoID(t *testing.T) {
 	s.sendEach(events, plainRecord)
 	s.useConfig(s.rule(s.plainRule(`, headers: [{name: id, value: "{id}"}]`), "fnv1a"))
 	const warning = "contains records from another publisher"
-	holds(t, s.exits(1, s.asRelay("trace", "5")...), []string{"no record has the row's id, and the relay has no", warning})
+	holds(t, s.exits(6, s.asRelay("trace", "5")...), []string{"no record has the row's id, and the relay has no", warning})
 	s.exits(0, s.asRelay("run", "--until-caught-up", "--set", "source.start="+
 		query(t, s.m, "SELECT @@global.gtid_executed"))...)
 	holds(t, s.exits(1, s.asRelay("verify", "--ids", "5", "--strict")...),

@@ -200,7 +200,9 @@ type report struct {
 func (r report) summary() string {
 	text := fmt.Sprint(r.Counts["delivered"], " delivered")
 	for _, f := range r.Findings {
-		text += ", " + f.ID + ":" + f.Status
+		if f.Status != "duplicate" { // such a row is delivered, and r.Duplicates counts its extra records
+			text += ", " + f.ID + ":" + f.Status
+		}
 	}
 	return text
 }

@@ -122,6 +122,11 @@ func (src *rowSource) eachBinlogRow(ctx context.Context, visit func(*outboxread.
 	// The reader calls OnUnreadable for a part of the binlog whose rows it cannot read. Warn only once, and not about a
 	// part that begins after the selected range.
 	src.Rows.OnUnreadable = func(l loss.Loss) {
+		// A month of binlog often has a statement-format write, such as a checksum, which may concern any table. It is no
+		// reason to doubt a snapshot, because a snapshot finds such a statement's rows unless they were deleted too.
+		if src.isForSnapshotLoss() && l.Reason == loss.Skipped {
+			return
+		}
 		if until := src.request.Until; !src.hasUnreadableBinlog && (until.IsZero() || l.From.Before(until)) {
 			src.warnBinlogUnreadable(l.Detail)
 		}

@@ -127,6 +127,9 @@ func TestASnapshotAccountsForDeletedRows(t *testing.T) {
 			s.sendAsOtherPublisher("a")
 		}},
 		"another table does not exist yet": {want: "s", before: func(s gapSite) { s.exec("DROP TABLE kept") }},
+		"another table had a write in statement format": {want: "s", before: func(s gapSite) {
+			s.exec("SET binlog_format = STATEMENT; INSERT INTO kept (v) VALUES ('x')")
+		}},
 		"no row was deleted, and the table was altered": {want: "as", before: func(s gapSite) {
 			s.exec("INSERT INTO moving (v) VALUES ('a'); ALTER TABLE moving DROP published_at, ADD n INT FIRST")
 		}},
