@@ -107,16 +107,18 @@ func TestAGapLastsUntilItHasAResult(t *testing.T) {
 
 func TestOnlyALastingObstacleIsAPossibleLoss(t *testing.T) {
 	for lasts, losses := range map[time.Duration][]loss.Reason{5 * time.Second: nil, time.Minute: {loss.UnwatchedTable}} {
-		scenario(t, func(t *testing.T, g *rig) {
-			t.Helper()
-			e := g.removesRuleDuringStall()
-			e.answer(gaps.Evidence{Obstacle: "purged"}, nil)
-			after(lasts)
-			e.answer(gaps.Evidence{}, nil)
-			after(time.Minute)
-			g.wantGaps(0, false)
-			g.wantLosses(losses...)
-			g.mustStop()
+		t.Run(lasts.String(), func(t *testing.T) {
+			scenario(t, func(t *testing.T, g *rig) {
+				t.Helper()
+				e := g.removesRuleDuringStall()
+				e.answer(gaps.Evidence{Obstacle: "purged"}, nil)
+				after(lasts)
+				e.answer(gaps.Evidence{}, nil)
+				after(time.Minute)
+				g.wantGaps(0, false)
+				g.wantLosses(losses...)
+				g.mustStop()
+			})
 		})
 	}
 }
