@@ -147,6 +147,26 @@ func TestAccount(t *testing.T) {
 			tables: "x.a x.b x.c x.d", snapshots: "x.c x.d", offered: []checkpoint.Gap{move("x.c"), move("x.a")},
 			want: "snapshot[x.d]; inherit moved[x.c] -1h0m0s..-1m0s after 5; deleted[x.d] ?..0s",
 		},
+		"a rule arrives at a first start": {
+			edit: func(c *stored) { c.Time = time.Time{} }, tables: "x.a x.b", snapshots: "x.a x.b",
+			offered: []checkpoint.Gap{move("x.a")},
+			want:    "snapshot[x.b]; inherit moved[x.a] -1h0m0s..-1m0s after 5; deleted[x.b] ?..0s",
+		},
+		"a rule returns, and the other source keeps its copy": {
+			edit: with(move("x.c")), tables: "x.a x.b x.c", elsewhere: "x.c", want: "inherit moved[x.c] -1h0m0s..-1m0s after 5",
+		},
+		"a table is removed behind a halt": {edit: behind, tables: "x.a", want: "retired[x.b]"},
+		"a removed table with waiting rows returns": {
+			edit:   with(checkpoint.Gap{Cause: checkpoint.GapWaiting, Tables: list("x.c"), After: through(5), Until: noon}),
+			tables: "x.a x.b x.c", want: "waiting[x.c] ?..0s after 5",
+		},
+		"a second rule is narrowed after a rewind": {
+			edit: func(c *stored) {
+				behind(c)
+				c.Gaps = []checkpoint.Gap{{Cause: checkpoint.GapWaiting, Tables: list("x.b"), After: through(20)}}
+			},
+			tables: "x.a x.b", narrowed: "x.a", want: "waiting[x.a x.b] ?..-12s after 9",
+		},
 		"a rule arrives during its snapshot": {
 			tables: "x.a x.b x.c", offered: []checkpoint.Gap{unfinished},
 			want: "snapshot[x.c]; inherit moved[x.c] -1h0m0s..-1m0s after 5 with a snapshot; deleted[x.c] ?..0s",
