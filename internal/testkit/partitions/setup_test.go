@@ -32,7 +32,9 @@ func (p *pair) configure() string {
 	if p.delivery == exactlyOnce {
 		args = append(args, "--set", "kafka.delivery=exactly-once", "--set", "checkpoint.store=kafka")
 	}
-	config := strings.ReplaceAll(p.output(args...), "outbox.event.{", p.site.Name+".{")
+	// Each pair has its own topics.
+	withTopic := "  - topic: " + p.site.Name + ".{aggregate_type}\n    table: "
+	config := strings.ReplaceAll(p.output(args...), "  - table: ", withTopic)
 
 	path := filepath.Join(p.site.Dir, "production.yaml")
 	must(p.t, os.WriteFile(path, []byte(config), 0o600))
