@@ -27,6 +27,7 @@ type status struct {
 	Snapshot    *struct{} `json:"snapshot"`
 	LastAckedAt time.Time `json:"last_acknowledged_at"`
 	Warnings    []string  `json:"warnings"`
+	Checking    []string  `json:"checking"`
 	ReloadError string    `json:"reload_error"`
 	Halted      string    `json:"halted"`
 	Halt        struct {

@@ -246,6 +246,9 @@ func (r *run) finish() {
 	polls := 0
 	r.await("the last status", func(_ *instance, st status) (bool, string) {
 		r.remaining = st.Losses
+		if slices.Contains(st.Checking, "possible_loss") { // the relay is examining a start or a change of rules
+			return false, "checking"
+		}
 		polls++
 		return !searched || polls > searchPolls || len(r.lostRows()) == 0, ""
 	})
