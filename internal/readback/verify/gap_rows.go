@@ -33,8 +33,9 @@ func (p *runParams) wasDeletedBeforeSnapshot(e *entry) bool {
 	if !p.isForSnapshotLoss() || !e.isOnlyInBinlog() || e.routing.has(matchesNoRule) {
 		return false
 	}
-	// The history is not enough, because the catch-up of another table moves every start back.
-	return e.mayPrecedeStart() || e.commitMillis <= p.request.Loss.To.UnixMilli()
+	// The history is exact even if the clocks differ. But it does not show a snapshot with a condition, and the catch-up
+	// of another table moves every start back, so the commit time counts too.
+	return e.historyCoverage == rulehistory.BeforeSnapshot || e.commitMillis <= p.request.Loss.To.UnixMilli()
 }
 
 // dropHeaders reduces the content of e to its topic, key and value.
