@@ -220,9 +220,13 @@ func TestConclude(t *testing.T) {
 	}{
 		"no row is missing":   {checkpoint.GapDeleted, Evidence{}, "x.a x.b", "closed"},
 		"rows are in flight":  {checkpoint.GapWaiting, Evidence{Undecided: true, Missing: found.Missing}, "x.a x.b", ""},
-		"deleted rows":        {checkpoint.GapDeleted, found, "", "loss before_snapshot[x.a] -30m0s..-10m0s; closed"},
-		"ignored rows":        {checkpoint.GapWaiting, found, "x.a", "loss unwatched_table[x.a] -30m0s..-10m0s; closed"},
+		"deleted rows":        {checkpoint.GapDeleted, found, "", "loss before_snapshot[x.a] -30m0s..-9m59s; closed"},
+		"ignored rows":        {checkpoint.GapWaiting, found, "x.a", "loss unwatched_table[x.a] -30m0s..-9m59s; closed"},
 		"rows without a rule": {checkpoint.GapWaiting, found, "x.b", "loss unwatched_table[x.a] -30m0s..open; closed"},
+		"a row without a time": {
+			checkpoint.GapWaiting, Evidence{Missing: map[string]Missing{"x.a": {Count: 1}}}, "x.a",
+			"loss unwatched_table[x.a] ?..0s; closed",
+		},
 		"rows that cannot be read": {
 			checkpoint.GapWaiting, Evidence{Obstacle: "denied", Missing: found.Missing}, "x.a",
 			"loss unwatched_table[x.a] -1h0m0s..0s; loss unwatched_table[x.b] -1h0m0s..open; closed",
