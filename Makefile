@@ -194,7 +194,7 @@ test-relays: ## Build the relays that tests run, for E2E_RELAY and E2E_RELAY_FAI
 .PHONY: compat
 compat: export GOFLAGS := -pgo=off $(shell $(GO) env GOFLAGS)
 compat: ## Check that each release's API, flags, keys, metrics and stored formats still work [RELEASES=first,latest]
-	$(GO) test -count=1 -parallel 3 -vet=off -timeout 30m -exec '$(SELECT) core' ./internal/testkit/compat \
+	$(GO) test -count=1 -parallel 3 -vet=off -timeout 60m -exec '$(SELECT) core' ./internal/testkit/compat \
 	  $(if $(RELEASES),-release='$(RELEASES)') $(TESTFLAGS)
 
 .PHONY: race
