@@ -410,8 +410,13 @@ func TestRemovingTheRuleOfAPolledTableIsQuietOnlyOnProof(t *testing.T) {
 		change string
 		losses int
 	}{
-		"its marking columns are renamed": {"ALTER TABLE moving RENAME COLUMN status TO state", 1},
-		"it is dropped":                   {"DROP TABLE moving", 0},
+		"its marking columns are renamed": {
+			"ALTER TABLE moving RENAME COLUMN status TO a, RENAME COLUMN published_at TO b", 1,
+		},
+		"its privileges are revoked": {
+			"REVOKE SELECT, UPDATE, DELETE ON * FROM <user>; GRANT SELECT, UPDATE ON kept TO <user>", 1,
+		},
+		"it is dropped": {"DROP TABLE moving", 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
