@@ -129,14 +129,8 @@ func (g Gaps) examinePending(ctx context.Context, gap checkpoint.Gap) (e gaps.Ev
 	}
 
 	watched := setup.NamesOf(g.Config)
-	narrowed := gap
-	narrowed.Tables = nil
-	for table, since := range pending {
-		if router.Watches(watched, table) && !since.After(gap.Until) {
-			narrowed.Tables = append(narrowed.Tables, table)
-		}
-	}
-	if len(narrowed.Tables) > 0 {
+	hasWaitingRow := func(table string) bool { return router.Watches(watched, table) && !pending[table].After(gap.Until) }
+	if slices.ContainsFunc(slices.Collect(maps.Keys(pending)), hasWaitingRow) {
 		if e, err = g.compare(ctx, gap); err != nil {
 			return e, err
 		}

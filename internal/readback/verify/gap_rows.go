@@ -33,8 +33,9 @@ func (p *runParams) wasDeletedBeforeSnapshot(e *entry) bool {
 	if !p.isForSnapshotLoss() || !e.isOnlyInBinlog() || e.routing.has(matchesNoRule) {
 		return false
 	}
-	// The history is exact even if the clocks differ. But it does not show a snapshot with a condition, and the catch-up
-	// of another table moves every start back, so the commit time counts too.
+	// The rule history compares binlog positions, so a difference between clocks does not matter. However, the history
+	// does not record a snapshot with a condition, and another table's catch-up moves every start back. A row that was
+	// committed before the end of the loss therefore counts too.
 	return e.historyCoverage == rulehistory.BeforeSnapshot || e.commitMillis <= p.request.Loss.To.UnixMilli()
 }
 

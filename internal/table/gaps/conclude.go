@@ -78,10 +78,10 @@ func Conclude(g checkpoint.Gap, e Evidence, published []string) (losses []loss.L
 		case missing.Count == 0:
 			continue
 		default:
-			// Some servers log whole seconds, so the last row may have been committed up to a second later.
-			l.From, l.To = missing.First, missing.Last.Truncate(time.Second).Add(time.Second)
-			if missing.Last.IsZero() {
-				l.To = g.Until
+			l.From = missing.First
+			if !missing.Last.IsZero() {
+				// Some servers log whole seconds, so the last row may have been committed up to a second later.
+				l.To = missing.Last.Truncate(time.Second).Add(time.Second)
 			}
 			l.Detail = "Kafka has no record of rows that " + what + " (" + quote.Count(total, "row") + ")"
 		}
