@@ -5,9 +5,6 @@
 // the sink publishes, one goroutine saves the checkpoint and one watches the leader lease. The sink's in-flight buffer
 // provides back-pressure: when it is full, the pump stops reading.
 //
-// To embed a relay, start with [New], [Options] and [Relay.Run], as the example does. An embedded relay has no cleanup,
-// polling or built-in audit: only the outbox-relay command builds those from a configuration.
-//
 // Decoding, Kafka's protocol and storage are in the packages binlog, router, relay/kafka and checkpoint.
 //
 // To read the code, start with the main loop in input_binlog.go, and with the changes of role in relay_lifecycle.go.

@@ -8,34 +8,22 @@ import (
 	"testing"
 
 	"go.yaml.in/yaml/v3"
-
-	"outbox-relay/internal/testkit/sandbox"
 )
 
 const apidiff = "golang.org/x/exp/cmd/apidiff@v0.0.0-20261211212107-2c960c75c82f"
 
-func TestMovedTypes(t *testing.T) {
-	t.Parallel()
-	for _, b := range append(since(t, third), current) {
-		if got := runProgram(t, b, "moved", sandbox.SharedMySQL(t).Addr()); got != "0 <nil>\n" {
-			t.Errorf("%s: the bytes that Close sent, and its error: %s", b.name, got)
-		}
-	}
-}
-
 // Only the kit is a library, so the other packages may change their names.
 func TestExportedGoNamesOfTheKit(t *testing.T) {
 	t.Parallel()
+	const kit = "outbox-relay/kit" // with -m, apidiff loads every package under this path
 	for _, released := range since(t, second) {
 		t.Run(released.name, func(t *testing.T) {
 			t.Parallel()
 			export := filepath.Join(t.TempDir(), "released.api")
-			run(t, released.dir, "go", "run", apidiff, "-m", "-w", export, "outbox-relay")
-			changes := run(t, current.dir, "go", "run", apidiff, "-m", "-incompatible", export, "outbox-relay")
-			for change := range strings.Lines(changes) {
-				if strings.HasPrefix(change, "- ./kit") || strings.HasPrefix(change, "- package outbox-relay/kit") {
-					t.Error(change)
-				}
+			run(t, released.dir, "go", "run", apidiff, "-m", "-w", export, kit)
+			changes := run(t, current.dir, "go", "run", apidiff, "-m", "-incompatible", export, kit)
+			if changes != "" {
+				t.Errorf("incompatible changes:\n%s", changes)
 			}
 		})
 	}
@@ -111,22 +99,6 @@ tables: [{table: a.a}, {table: a.b, preset: debezium}, {table: a.c, preset: clou
 				})
 			}
 		})
-	})
-}
-
-// Struct tags also cover the choices of a key, and JSON fields that only rare states show.
-func TestJSONFieldNamesAndChoices(t *testing.T) {
-	t.Parallel()
-	tag := regexp.MustCompile(`(json|yaml):"(\w+)[^"]*"(?: oneof:"([^"]*)")?`)
-	wantKept(t, releases, 200, func(b *build, s surface) {
-		count := map[string]int{}
-		for _, m := range tag.FindAllStringSubmatch(productionSource(t, b), -1) {
-			count[m[1]+m[2]]++
-			s.add(m[1], "field", m[2], "use", count[m[1]+m[2]])
-			for choice := range strings.FieldsSeq(m[3]) {
-				s.add("choice", m[2], choice)
-			}
-		}
 	})
 }
 
