@@ -10,6 +10,7 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/mysql/binlogfile"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/problem/loss"
 )
 
@@ -25,7 +26,7 @@ type archive struct {
 	last  *archivedFile   // the file that was read last, or nil
 
 	// These describe the server at the last refresh.
-	login   Login
+	login   mysqlconn.Login
 	server  *Server
 	kind    gtid.Kind // of the Reader's position
 	purged  *gtid.Set

@@ -9,6 +9,7 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/binlog/internal/wire"
 	"outbox-relay/internal/mysql/binlogfile"
+	"outbox-relay/internal/mysql/mysqlconn"
 )
 
 // ArchivedSizes returns the sizes of the events that a file's stream delivers, and the error that ends it.
@@ -37,7 +38,7 @@ func ReadArchived(ctx context.Context, data []byte, start *gtid.Set) error {
 		return nil
 	}
 	defer file.Close()
-	r, err := newScanner(scanOptions(Login{}, start), scanTargets{})
+	r, err := newScanner(scanOptions(mysqlconn.Login{}, start), scanTargets{})
 	if err != nil {
 		return err
 	}

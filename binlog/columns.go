@@ -10,8 +10,10 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/binlog/internal/layouts"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/ddl"
 	"outbox-relay/internal/mysql/mysqlsession"
+	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/quote"
 )
@@ -23,18 +25,19 @@ type columnTracker struct {
 	layouts.Memory
 	reader  *Reader
 	assumed map[gtid.GTID][]ddl.Assumption // from Options.AssumeColumns
-	shadows []TableName                    // unwatched tables that are tracked, least recently changed first
+	shadows []catalog.TableName            // unwatched tables that are tracked, least recently changed first
 	absent  tableSet                       // tables that were dropped or renamed while the Reader ran
 	// unpadded are untracked tables that a lookup has found to have no column with a Display.
 	unpadded tableSet
-	warned   bool                    // that the binlog has no column names
-	former   map[TableName]TableName // during a lookup of a renamed table, its earlier name by its current one
-	ddlScan  *ddlScan                // nil except in a scanner that collects DDL
+	warned   bool // that the binlog has no column names
+	// During a lookup of a renamed table, its earlier name by its current one.
+	former  map[catalog.TableName]catalog.TableName
+	ddlScan *ddlScan // nil except in a scanner that collects DDL
 
-	lookupDue bool        // lookUpDue should run before the next transaction
-	due       []TableName // the tables for it
-	template  TableName   // the unknown table that due[0] was just created like, if any
-	listed    bool        // the tables of patterns have been looked up
+	lookupDue bool                // lookUpDue should run before the next transaction
+	due       []catalog.TableName // the tables for it
+	template  catalog.TableName   // the unknown table that due[0] was just created like, if any
+	listed    bool                // the tables of patterns have been looked up
 }
 
 // fromBinlog and fromLookup say where a refined layout comes from: DDL and table maps, or the server's catalog.
@@ -103,7 +106,7 @@ func (c *columnTracker) dropLayoutsForGap(gap *gtid.Set) {
 }
 
 // key returns the spelling under which a table is remembered.
-func (c *columnTracker) key(name TableName) TableName {
+func (c *columnTracker) key(name catalog.TableName) catalog.TableName {
 	if !c.reader.watched.fold {
 		return name
 	}
@@ -112,22 +115,22 @@ func (c *columnTracker) key(name TableName) TableName {
 			return t
 		}
 	}
-	return TableName{Schema: strings.ToLower(name.Schema), Name: strings.ToLower(name.Name)}
+	return catalog.TableName{Schema: strings.ToLower(name.Schema), Name: strings.ToLower(name.Name)}
 }
 
 func (c *columnTracker) sameSchema(a, b string) bool {
 	return a == b || c.reader.watched.fold && strings.EqualFold(a, b)
 }
 
-func (c *columnTracker) watches(key TableName) bool {
-	return slices.ContainsFunc(c.reader.opts.Tables, func(t TableName) bool {
+func (c *columnTracker) watches(key catalog.TableName) bool {
+	return slices.ContainsFunc(c.reader.opts.Tables, func(t catalog.TableName) bool {
 		return t == key || t.IsPattern() && t.Matches([]byte(key.Schema), []byte(key.Name), c.reader.watched.fold)
 	})
 }
 
 // invalidate drops a table's cached table map. Renaming a column does not change the bytes of a table map without
 // names, so the cache would otherwise keep returning the old names.
-func (c *columnTracker) invalidate(key TableName) {
+func (c *columnTracker) invalidate(key catalog.TableName) {
 	delete(c.unpadded, key)
 	if t := c.reader.watched.find([]byte(key.Schema), []byte(key.Name)); t != nil {
 		t.columns = nil
@@ -149,7 +152,7 @@ func (c *columnTracker) selfDescribing() bool {
 }
 
 // incomplete reports whether a table's next row would need a lookup.
-func (c *columnTracker) incomplete(key TableName) bool {
+func (c *columnTracker) incomplete(key catalog.TableName) bool {
 	layout := c.Current(key)
 	return layout == nil || c.reader.dump.server.RowMetadata == "NO_LOG" && layout.LacksCharsets()
 }
@@ -159,10 +162,10 @@ func (c *columnTracker) incomplete(key TableName) bool {
 // and then a lookup on the server. Each must fit the types in the table map t.
 func (c *columnTracker) layoutOf(t *event.Table) (ddl.Layout, error) {
 	c.Need()
-	key := c.key(TableName{Schema: t.Schema, Name: t.Name})
+	key := c.key(catalog.TableName{Schema: t.Schema, Name: t.Name})
 	known, g := c.Current(key), c.reader.current.gtid
 	for _, a := range slices.Backward(c.assumed[g]) {
-		if c.key(TableName(a.Table)) == key {
+		if c.key(catalog.TableName(a.Table)) == key {
 			return c.assume(key, t, a)
 		}
 	}
@@ -177,7 +180,7 @@ func (c *columnTracker) layoutOf(t *event.Table) (ddl.Layout, error) {
 
 	from := c.reader.gtids.seen.Clone()
 	from.Add(g)
-	results, err := c.lookUp([]TableName{key}, from)
+	results, err := c.lookUp([]catalog.TableName{key}, from)
 	if err != nil {
 		return nil, err
 	}
@@ -200,7 +203,7 @@ func (c *columnTracker) layoutOf(t *event.Table) (ddl.Layout, error) {
 		err = fmt.Errorf("%w, so the table was changed outside the binlog", mismatch)
 	case errors.Is(found.err, errTableDenied):
 		grant := fmt.Sprintf("GRANT SELECT ON %s.%s TO %s@'%%';",
-			QuoteName(t.Schema), QuoteName(t.Name), quote.SQL(c.reader.opts.Login.User))
+			sqlname.Quote(t.Schema), sqlname.Quote(t.Name), quote.SQL(c.reader.opts.Login.User))
 		return nil, c.halt(t, found.err, problem.Run(problem.Fix, "grant the privilege with", grant), problem.Reload)
 	case found.err != nil:
 		err = found.err
@@ -219,21 +222,21 @@ func (c *columnTracker) layoutOf(t *event.Table) (ddl.Layout, error) {
 }
 
 // lookUpRenamed looks a table up under the name that it has been given since a position. It returns nil if that fails.
-func (c *columnTracker) lookUpRenamed(key TableName, from *gtid.Set) *lookupResult {
+func (c *columnTracker) lookUpRenamed(key catalog.TableName, from *gtid.Set) *lookupResult {
 	now := c.key(c.reader.opts.RenamedTo(key))
 	if now == key {
 		return nil
 	}
-	c.former = map[TableName]TableName{now: key}
+	c.former = map[catalog.TableName]catalog.TableName{now: key}
 	defer func() { c.former = nil }()
-	results, err := c.lookUp([]TableName{now}, from)
+	results, err := c.lookUp([]catalog.TableName{now}, from)
 	if err != nil || results[now].err != nil {
 		return nil
 	}
 	return results[now]
 }
 
-func (c *columnTracker) assume(key TableName, t *event.Table, a ddl.Assumption) (ddl.Layout, error) {
+func (c *columnTracker) assume(key catalog.TableName, t *event.Table, a ddl.Assumption) (ddl.Layout, error) {
 	layout, err := a.Layout(t)
 	if err != nil {
 		return nil, c.halt(t, err, c.assumeHint(t, c.Current(key)))

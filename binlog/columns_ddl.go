@@ -8,6 +8,7 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/binlog/internal/layouts"
 	"outbox-relay/binlog/internal/wire"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/ddl"
 )
 
@@ -32,7 +33,7 @@ type SchemaChange struct {
 	FoldCase bool // the server ignores the case of table names
 	Effects  []ddl.Effect
 	// Renamed has the known layouts of the tables that the statement has renamed, by their new names.
-	Renamed map[TableName]json.RawMessage
+	Renamed map[catalog.TableName]json.RawMessage
 	// Retire adds a table to Options.Retired. It is valid until Options.SchemaChanged returns.
 	Retire func(RetiredTable)
 }
@@ -49,15 +50,15 @@ func (c *columnTracker) applyStatement(ev *wire.Event, q event.Query) {
 		return
 	}
 
-	var changed []TableName
+	var changed []catalog.TableName
 	var happened []ddl.Effect
 	for _, e := range effects {
-		table := c.key(TableName(e.Table))
+		table := c.key(catalog.TableName(e.Table))
 		if c.reader.readBefore(table) || !c.trackExistence(e, c.Current(table) != nil, &c.absent) {
 			continue
 		}
 		happened = append(happened, e)
-		if from := c.key(TableName(e.From)); e.Kind == ddl.Rename && slices.Contains(c.reader.opts.Tables, from) {
+		if from := c.key(catalog.TableName(e.From)); e.Kind == ddl.Rename && slices.Contains(c.reader.opts.Tables, from) {
 			c.reader.health.renamed.Store(from, true)
 		}
 		if key := c.apply(e); key.Name != "" && c.watches(key) {
@@ -83,9 +84,9 @@ func (r *Reader) reportSchemaChange(effects []ddl.Effect) {
 	}
 	read := r.gtids.seen.Clone()
 	read.Add(r.current.gtid)
-	renamed := map[TableName]json.RawMessage{}
+	renamed := map[catalog.TableName]json.RawMessage{}
 	for _, e := range effects {
-		table := TableName(e.Table)
+		table := catalog.TableName(e.Table)
 		if layout := r.columns.Current(r.columns.key(table)); e.Kind == ddl.Rename && layout != nil {
 			renamed[table], _ = json.Marshal(layout) // strings, numbers and booleans cannot fail
 		}
@@ -99,7 +100,7 @@ func (r *Reader) reportSchemaChange(effects []ddl.Effect) {
 // trackExistence reports whether a conditional statement, such as CREATE TABLE IF NOT EXISTS, had its effect. It also
 // updates absent, the tables that are known not to exist. exists means that the effect's table is known to exist.
 func (c *columnTracker) trackExistence(e ddl.Effect, exists bool, absent *tableSet) bool {
-	key := c.key(TableName(e.Table))
+	key := c.key(catalog.TableName(e.Table))
 	preventedByTable := e.Condition == ddl.UnlessExists && exists
 	absenceUnproved := e.Condition == ddl.IfAbsent && !(*absent)[key]
 	if preventedByTable || absenceUnproved {
@@ -109,8 +110,8 @@ func (c *columnTracker) trackExistence(e ddl.Effect, exists bool, absent *tableS
 	switch {
 	case e.Kind == ddl.AllUnknown:
 		*absent = nil
-	case e.Kind == ddl.Rename && c.key(TableName(e.From)) != key:
-		absent.add(c.key(TableName(e.From)))
+	case e.Kind == ddl.Rename && c.key(catalog.TableName(e.From)) != key:
+		absent.add(c.key(catalog.TableName(e.From)))
 	case e.Kind == ddl.Drop && e.Condition == ddl.Always:
 		absent.add(key)
 	}
@@ -118,8 +119,8 @@ func (c *columnTracker) trackExistence(e ddl.Effect, exists bool, absent *tableS
 }
 
 // apply records one effect. It returns the table that exists with a new layout afterwards, if there is one.
-func (c *columnTracker) apply(e ddl.Effect) TableName {
-	key, from := c.key(TableName(e.Table)), c.key(TableName(e.From))
+func (c *columnTracker) apply(e ddl.Effect) catalog.TableName {
+	key, from := c.key(catalog.TableName(e.Table)), c.key(catalog.TableName(e.From))
 	var layout ddl.Layout
 	switch e.Kind {
 	case ddl.Create:
@@ -130,7 +131,7 @@ func (c *columnTracker) apply(e ddl.Effect) TableName {
 		layout = c.Current(from)
 		if layout == nil && c.watches(key) && !c.selfDescribing() {
 			c.template = from
-			c.due = []TableName{key}
+			c.due = []catalog.TableName{key}
 			c.lookupDue = true
 		}
 	case ddl.Alter:
@@ -144,7 +145,7 @@ func (c *columnTracker) apply(e ddl.Effect) TableName {
 		c.set(from, nil)
 	case ddl.Drop:
 		c.set(key, nil)
-		return TableName{}
+		return catalog.TableName{}
 	case ddl.DropSchema, ddl.AllUnknown:
 		for _, name := range c.Names() {
 			if e.Kind == ddl.AllUnknown || c.sameSchema(name.Schema, key.Schema) {
@@ -159,21 +160,21 @@ func (c *columnTracker) apply(e ddl.Effect) TableName {
 			c.forgetUnpadded()
 			c.scheduleAll()
 		}
-		return TableName{}
+		return catalog.TableName{}
 	}
 	c.set(key, layout)
 	return key
 }
 
 // set records a table's layout after the open transaction. An unwatched table with a known layout becomes a shadow.
-func (c *columnTracker) set(key TableName, layout ddl.Layout) {
+func (c *columnTracker) set(key catalog.TableName, layout ddl.Layout) {
 	switch {
 	case c.watches(key):
 		c.invalidate(key)
 	case layout == nil && c.Current(key) == nil:
 		return
 	default:
-		c.shadows = slices.DeleteFunc(c.shadows, func(t TableName) bool { return t == key })
+		c.shadows = slices.DeleteFunc(c.shadows, func(t catalog.TableName) bool { return t == key })
 		if layout != nil {
 			c.shadows = append(c.shadows, key)
 		}

@@ -28,7 +28,7 @@ func (c *columnTracker) complete(t *event.Table) error {
 // fillDisplays sets the Display of the columns of a table map with names. Its error is a failure of the server or the
 // connection.
 func (c *columnTracker) fillDisplays(t *event.Table) error {
-	key := c.key(TableName{Schema: t.Schema, Name: t.Name})
+	key := c.key(catalog.TableName{Schema: t.Schema, Name: t.Name})
 	if !c.Current(key).FillDisplays(t) && !c.unpadded[key] {
 		if err := c.lookUpDisplays(key, t); err != nil {
 			return err
@@ -43,7 +43,7 @@ func (c *columnTracker) fillDisplays(t *event.Table) error {
 }
 
 // lookUpDisplays fills t from today's table where the tracked layout cannot, and remembers the result.
-func (c *columnTracker) lookUpDisplays(key TableName, t *event.Table) error {
+func (c *columnTracker) lookUpDisplays(key catalog.TableName, t *event.Table) error {
 	today, err := c.describeToday(key)
 	if err != nil {
 		return err
@@ -53,7 +53,7 @@ func (c *columnTracker) lookUpDisplays(key TableName, t *event.Table) error {
 		// Begin to track the table. That takes a scan of the unread binlog, which other tables are spared.
 		from := c.reader.gtids.seen.Clone()
 		from.Add(c.reader.current.gtid)
-		if _, err := c.lookUp([]TableName{key}, from); err != nil {
+		if _, err := c.lookUp([]catalog.TableName{key}, from); err != nil {
 			c.reader.log.Debug("cannot look up columns yet", "err", err)
 		}
 	}
@@ -69,7 +69,7 @@ func (c *columnTracker) lookUpDisplays(key TableName, t *event.Table) error {
 }
 
 // describeToday returns the layout that a table has now, or nil if it is gone or the user may not see it.
-func (c *columnTracker) describeToday(key TableName) (ddl.Layout, error) {
+func (c *columnTracker) describeToday(key catalog.TableName) (ddl.Layout, error) {
 	c.reader.opts.BeforeWait()
 	login := c.reader.dump.conn.login()
 	conn, err := Dial(c.reader.ctx, login)
@@ -78,7 +78,7 @@ func (c *columnTracker) describeToday(key TableName) (ddl.Layout, error) {
 	}
 	defer conn.logOut()
 
-	described, err := catalog.Layouts(c.reader.ctx, conn.base(), lookupTimeout, c.spelled([]TableName{key}))
+	described, err := catalog.Layouts(c.reader.ctx, conn.base(), lookupTimeout, c.spelled([]catalog.TableName{key}))
 	if err != nil {
 		return nil, fmt.Errorf("looking up columns on %s: %w", login.At(), err)
 	}

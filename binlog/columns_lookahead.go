@@ -9,7 +9,9 @@ import (
 	"slices"
 
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/ddl"
+	"outbox-relay/internal/mysql/mysqlconn"
 )
 
 // ddlScan collects the DDL between a Reader's position and a lookup. The server shows only today's columns, so that DDL
@@ -24,13 +26,13 @@ type ddlScan struct {
 	absent        tableSet  // as in columnTracker, at the position of the scan
 	// heirs are the tables whose columns derive from those that a table of results had at the start: that table itself,
 	// and its copies under their present names.
-	heirs map[TableName]heir
-	lost  map[TableName]error // why a table of results stopped being its own heir
+	heirs map[catalog.TableName]heir
+	lost  map[catalog.TableName]error // why a table of results stopped being its own heir
 }
 
 // heir is a table that has the columns of origin, changed by alters.
 type heir struct {
-	origin TableName
+	origin catalog.TableName
 	alters []laterAlter
 }
 
@@ -41,10 +43,10 @@ type laterAlter struct {
 
 // scan reads the binlog from a position up to the lookup, on its own connection. It ends early once no layout can be
 // proved.
-func (a *ddlScan) scan(login Login, from *gtid.Set) error {
+func (a *ddlScan) scan(login mysqlconn.Login, from *gtid.Set) error {
 	a.absent = maps.Clone(a.owner.absent)
-	a.heirs = map[TableName]heir{}
-	a.lost = map[TableName]error{}
+	a.heirs = map[catalog.TableName]heir{}
+	a.lost = map[catalog.TableName]error{}
 	for name, result := range a.results {
 		if result.err == nil {
 			a.heirs[cmp.Or(a.owner.former[name], name)] = heir{origin: name}
@@ -103,7 +105,7 @@ func (a *ddlScan) note(g gtid.GTID, effects []ddl.Effect) {
 		return
 	}
 	for _, e := range effects {
-		name, from := a.owner.key(TableName(e.Table)), a.owner.key(TableName(e.From))
+		name, from := a.owner.key(catalog.TableName(e.Table)), a.owner.key(catalog.TableName(e.From))
 		h, exists := a.heirs[name]
 		if !a.owner.trackExistence(e, exists, &a.absent) {
 			continue
@@ -132,7 +134,7 @@ func (a *ddlScan) note(g gtid.GTID, effects []ddl.Effect) {
 }
 
 // replace records what a table is after an effect. The zero heir derives from no table of the lookup.
-func (a *ddlScan) replace(g gtid.GTID, e ddl.Effect, name TableName, h heir) {
+func (a *ddlScan) replace(g gtid.GTID, e ddl.Effect, name catalog.TableName, h heir) {
 	switch result := a.results[name]; {
 	case result == nil || result.err != nil:
 	case !a.before.Contains(g):
@@ -144,7 +146,7 @@ func (a *ddlScan) replace(g gtid.GTID, e ddl.Effect, name TableName, h heir) {
 		a.lost[name] = fmt.Errorf("the table was dropped or replaced later, in transaction %s", g)
 	}
 	a.heirs[name] = h
-	if h.origin == (TableName{}) {
+	if h.origin == (catalog.TableName{}) {
 		delete(a.heirs, name)
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/ddl"
 	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/mysql/sqlname"
 )
 
 // If the binlog has no column names, they must come from information_schema. But that shows today's columns, and the
@@ -44,42 +45,42 @@ type lookupResult struct {
 	err    error        // why the layout is not proved
 }
 
-type lookupResults map[TableName]*lookupResult
+type lookupResults map[catalog.TableName]*lookupResult
 
 // schedule requests a lookup before a row needs it, since later DDL can make it impossible.
-func (c *columnTracker) schedule(tables ...TableName) {
+func (c *columnTracker) schedule(tables ...catalog.TableName) {
 	if !c.selfDescribing() {
 		c.due, c.lookupDue = append(c.due, tables...), true
 	}
 }
 
 func (c *columnTracker) scheduleAll() {
-	c.schedule(slices.DeleteFunc(slices.Clone(c.reader.opts.Tables), TableName.IsPattern)...)
+	c.schedule(slices.DeleteFunc(slices.Clone(c.reader.opts.Tables), catalog.TableName.IsPattern)...)
 }
 
 // lookUpDue runs the scheduled lookup. A failure is reported only when a row needs the columns.
 func (c *columnTracker) lookUpDue() {
 	due, template := c.due, c.template
-	c.due, c.template, c.lookupDue = nil, TableName{}, false
-	unknown := slices.DeleteFunc(slices.Clone(due), func(t TableName) bool { return !c.incomplete(t) })
+	c.due, c.template, c.lookupDue = nil, catalog.TableName{}, false
+	unknown := slices.DeleteFunc(slices.Clone(due), func(t catalog.TableName) bool { return !c.incomplete(t) })
 	unknown, from := c.reader.afterCatchUps(unknown)
 	if len(unknown) > 0 || c.mustList() {
 		if _, err := c.lookUp(unknown, from); err != nil {
 			c.reader.log.Debug("cannot look up columns yet", "err", err)
 		}
 	}
-	if template != (TableName{}) && c.Current(due[0]) != nil {
+	if template != (catalog.TableName{}) && c.Current(due[0]) != nil {
 		c.set(template, c.Current(due[0])) // so that further copies need no lookup
 	}
 }
 
 func (c *columnTracker) mustList() bool {
-	return !c.listed && slices.ContainsFunc(c.reader.opts.Tables, TableName.IsPattern)
+	return !c.listed && slices.ContainsFunc(c.reader.opts.Tables, catalog.TableName.IsPattern)
 }
 
 // lookUp finds the layouts that tables had at position from, and remembers those that were unknown. The first call
 // includes all tables that match a pattern. Its error is a failure of the server or the connection.
-func (c *columnTracker) lookUp(tables []TableName, from *gtid.Set) (lookupResults, error) {
+func (c *columnTracker) lookUp(tables []catalog.TableName, from *gtid.Set) (lookupResults, error) {
 	c.reader.opts.BeforeWait()
 	login := c.reader.dump.conn.login()
 	failed := func(err error) error { return fmt.Errorf("looking up columns on %s: %w", login.At(), err) }
@@ -116,9 +117,9 @@ func (c *columnTracker) lookUp(tables []TableName, from *gtid.Set) (lookupResult
 }
 
 // withMatching adds the unknown tables of patterns if they are due, and removes duplicates.
-func (c *columnTracker) withMatching(conn *Conn, tables []TableName) ([]TableName, error) {
+func (c *columnTracker) withMatching(conn *Conn, tables []catalog.TableName) ([]catalog.TableName, error) {
 	if c.mustList() {
-		err := catalog.EachTable(c.reader.ctx, conn.base(), lookupTimeout, func(name TableName) {
+		err := catalog.EachTable(c.reader.ctx, conn.base(), lookupTimeout, func(name catalog.TableName) {
 			if key := c.key(name); c.watches(key) && c.Current(key) == nil {
 				tables = append(tables, key)
 			}
@@ -149,7 +150,7 @@ func (c *columnTracker) remember(results lookupResults) {
 }
 
 // lookUpOnce reads today's layouts, then undoes the DDL that the binlog holds after position from.
-func (c *columnTracker) lookUpOnce(conn *Conn, tables []TableName, from *gtid.Set) (lookupResults, error) {
+func (c *columnTracker) lookUpOnce(conn *Conn, tables []catalog.TableName, from *gtid.Set) (lookupResults, error) {
 	// The layouts are read between two reads of gtid_executed, so that the scan can tell which DDL they already include.
 	a := &ddlScan{owner: c, results: lookupResults{}}
 	var err error
@@ -196,7 +197,7 @@ func (l *lookupResult) undoAlters() {
 // describe adds today's layouts to results. information_schema does not wait for running DDL, but opening a table
 // does. So the tables are opened before, for DDL that is logged but not yet visible, and again after, for DDL that is
 // visible but not yet in gtid_executed.
-func (c *columnTracker) describe(conn *Conn, tables []TableName, results lookupResults) error {
+func (c *columnTracker) describe(conn *Conn, tables []catalog.TableName, results lookupResults) error {
 	for _, name := range tables {
 		results[name] = &lookupResult{}
 	}
@@ -214,7 +215,7 @@ func (c *columnTracker) describe(conn *Conn, tables []TableName, results lookupR
 		result.layout = described[i]
 		// A view has no primary key. Its columns say nothing about the rows of a table that once had its name.
 		if result.layout != nil && !slices.ContainsFunc(result.layout, func(c ddl.Column) bool { return c.PrimaryKey }) {
-			if err := catalog.RejectView(c.reader.ctx, conn.base(), lookupTimeout, spelled[i]); TableMissing(err) {
+			if err := catalog.RejectView(c.reader.ctx, conn.base(), lookupTimeout, spelled[i]); mysqlconn.TableMissing(err) {
 				result.layout = nil
 			} else if err != nil {
 				return err
@@ -228,21 +229,21 @@ func (c *columnTracker) describe(conn *Conn, tables []TableName, results lookupR
 }
 
 // spelled returns the names under which information_schema finds the tables.
-func (c *columnTracker) spelled(tables []TableName) []TableName {
+func (c *columnTracker) spelled(tables []catalog.TableName) []catalog.TableName {
 	spelled := slices.Clone(tables)
 	if c.reader.watched.fold {
 		for i, t := range tables {
-			spelled[i] = TableName{Schema: strings.ToLower(t.Schema), Name: strings.ToLower(t.Name)}
+			spelled[i] = catalog.TableName{Schema: strings.ToLower(t.Schema), Name: strings.ToLower(t.Name)}
 		}
 	}
 	return spelled
 }
 
 // openTables waits for running DDL on the tables, and records in results which ones cannot be read.
-func (c *columnTracker) openTables(conn *Conn, tables []TableName, results lookupResults) error {
+func (c *columnTracker) openTables(conn *Conn, tables []catalog.TableName, results lookupResults) error {
 	var selects []string
 	for _, t := range tables {
-		selects = append(selects, "(SELECT 1 FROM "+QuoteName(t.Schema)+"."+QuoteName(t.Name)+" LIMIT 0)")
+		selects = append(selects, "(SELECT 1 FROM "+sqlname.Quote(t.Schema)+"."+sqlname.Quote(t.Name)+" LIMIT 0)")
 	}
 	_, err := conn.Rows(c.reader.ctx, lookupTimeout, strings.Join(selects, " UNION ALL "))
 	switch {
@@ -255,9 +256,9 @@ func (c *columnTracker) openTables(conn *Conn, tables []TableName, results looku
 				return err
 			}
 		}
-	case TableDenied(err):
+	case mysqlconn.TableDenied(err):
 		results[tables[0]].err = errTableDenied
-	case TableMissing(err):
+	case mysqlconn.TableMissing(err):
 		results[tables[0]].err = errNoTable
 	case mysqlconn.HasCode(err, codeTablespaceMissing, codeTablespaceDiscarded): // raised once the table's lock is held
 	default:

@@ -18,6 +18,8 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/binlog/value"
+	"outbox-relay/internal/mysql/catalog"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/testkit/sandbox"
 )
 
@@ -157,12 +159,14 @@ func TestColumnsOfTheServerAreThoseOfTheBinlog(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		c, err := binlog.Dial(b.ctx, binlog.Login{Address: m.Addr(), User: "relay", Password: func(context.Context) (string, error) { return "relay", nil }})
+		c, err := binlog.Dial(b.ctx, mysqlconn.Login{
+			Address: m.Addr(), User: "relay", Password: func(context.Context) (string, error) { return "relay", nil },
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer c.Close()
-		got, err := c.Columns(b.ctx, time.Minute, binlog.TableName{Schema: b.name, Name: "o"})
+		got, err := c.Columns(b.ctx, time.Minute, catalog.TableName{Schema: b.name, Name: "o"})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -183,12 +187,14 @@ func TestMembersThatTheServerCannotShowAreNotInvented(t *testing.T) {
 	m := sandbox.SharedMySQL(t)
 	b := newBench(t, m, nil)
 	b.exec("CREATE TABLE e (a ENUM('x','😀') CHARACTER SET utf8mb4, b ENUM('y'))")
-	c, err := binlog.Dial(b.ctx, binlog.Login{Address: m.Addr(), User: "relay", Password: func(context.Context) (string, error) { return "relay", nil }})
+	c, err := binlog.Dial(b.ctx, mysqlconn.Login{
+		Address: m.Addr(), User: "relay", Password: func(context.Context) (string, error) { return "relay", nil },
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	got, err := c.Columns(b.ctx, time.Minute, binlog.TableName{Schema: b.name, Name: "e"})
+	got, err := c.Columns(b.ctx, time.Minute, catalog.TableName{Schema: b.name, Name: "e"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -403,7 +409,10 @@ func TestAPreparedBranchIsNamedAfterARestart(t *testing.T) {
 
 func TestDamagedMemoryOfColumnsIsRefused(t *testing.T) {
 	t.Parallel()
-	_, err := binlog.New(binlog.Options{Name: "n", Addresses: []string{"x"}, Tables: []binlog.TableName{{Schema: "a", Name: "b"}}, Start: &gtid.Set{}, Columns: json.RawMessage(`[{"schema":"a","table":"b","versions":[{"since":"nonsense"}]}]`)})
+	_, err := binlog.New(binlog.Options{
+		Name: "n", Addresses: []string{"x"}, Tables: []catalog.TableName{{Schema: "a", Name: "b"}}, Start: &gtid.Set{},
+		Columns: json.RawMessage(`[{"schema":"a","table":"b","versions":[{"since":"nonsense"}]}]`),
+	})
 	if err == nil || !strings.Contains(err.Error(), "remembered in the checkpoint") || errors.Is(err, context.Canceled) {
 		t.Errorf("got %v", err)
 	}

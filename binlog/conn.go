@@ -10,7 +10,6 @@ import (
 	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/mysqlsession"
-	"outbox-relay/internal/mysql/sqlname"
 )
 
 // queryTimeout bounds one small statement.
@@ -22,15 +21,15 @@ type Conn mysqlconn.Conn
 
 // Dial connects, authenticates and pins the session settings. It blocks for at most l.Timeout (10 s by default), also
 // if the server hangs, and returns early when ctx ends. The connection is closed when ctx ends.
-func Dial(ctx context.Context, l Login) (*Conn, error) {
+func Dial(ctx context.Context, l mysqlconn.Login) (*Conn, error) {
 	c, err := mysqlconn.Dial(ctx, l)
 	return (*Conn)(c), err
 }
 
-func (c *Conn) base() *mysqlconn.Conn { return (*mysqlconn.Conn)(c) }
-func (c *Conn) login() Login          { return c.base().Login() }
-func (c *Conn) mariaDB() bool         { return c.base().MariaDB() }
-func (c *Conn) mysql57() bool         { return c.base().MySQL57() }
+func (c *Conn) base() *mysqlconn.Conn  { return (*mysqlconn.Conn)(c) }
+func (c *Conn) login() mysqlconn.Login { return c.base().Login() }
+func (c *Conn) mariaDB() bool          { return c.base().MariaDB() }
+func (c *Conn) mysql57() bool          { return c.base().MySQL57() }
 
 // Close closes the socket immediately, which unblocks any call that waits on it.
 func (c *Conn) Close() error { return c.base().Abort() }
@@ -57,66 +56,26 @@ func (c *Conn) Query(ctx context.Context, timeout time.Duration, statement strin
 
 // Select runs a query and returns its result. It waits at most first for the first response. The Result waits at most
 // timeout for each row.
-func (c *Conn) Select(ctx context.Context, first, timeout time.Duration, statement string) (*Result, error) {
+func (c *Conn) Select(ctx context.Context, first, timeout time.Duration, statement string) (*mysqlconn.Result, error) {
 	return c.base().Select(ctx, first, timeout, statement)
 }
 
 // Columns returns a table's current columns as a TABLE_MAP with full metadata would have them. There are none if the
 // table is missing or the user has no privilege on it. It waits at most timeout.
-func (c *Conn) Columns(ctx context.Context, timeout time.Duration, name TableName) ([]event.Column, error) {
+func (c *Conn) Columns(ctx context.Context, timeout time.Duration, name catalog.TableName) ([]event.Column, error) {
 	return catalog.Columns(ctx, c.base(), timeout, name)
 }
 
 // MatchingTables returns the tables that match a pattern now, sorted by name. It finds only tables on which the user
 // has a privilege. With fold, case is ignored. It blocks up to timeout.
 func (c *Conn) MatchingTables(
-	ctx context.Context, timeout time.Duration, pattern TableName, fold bool,
-) ([]TableName, error) {
+	ctx context.Context, timeout time.Duration, pattern catalog.TableName, fold bool,
+) ([]catalog.TableName, error) {
 	return catalog.MatchingTables(ctx, c.base(), timeout, pattern, fold)
 }
 
-// The public names of what internal/mysql implements.
-type (
-	// Login describes how to reach a MySQL server.
-	Login = mysqlconn.Login
-	// Result is a result set that is read row by row.
-	Result = mysqlconn.Result
-	// ConnectError is a failed connection or login.
-	ConnectError = mysqlconn.ConnectError
-	// AddressWatch notices that an address no longer leads to the server of a long-lived connection.
-	AddressWatch = mysqlconn.AddressWatch
-	// TableName names a table as MySQL does, without quotes.
-	TableName = catalog.TableName
-)
-
-// MoveInterval is how often an AddressWatch usually logs in.
-const MoveInterval = mysqlconn.MoveInterval
-
-// WatchAddress logs in at each interval until ctx ends or Stop is called. instance is the long-lived connection's.
-func WatchAddress(ctx context.Context, l Login, instance string, interval time.Duration) *AddressWatch {
-	return mysqlconn.WatchAddress(ctx, l, instance, interval)
-}
-
-// SilentFor reports whether err means that the server did not respond in time.
-func SilentFor(err error) bool { return mysqlconn.SilentFor(err) }
-
-// TableDenied reports whether the server refused a statement because the user lacks a privilege on its table.
-func TableDenied(err error) bool { return mysqlconn.TableDenied(err) }
-
-// TableMissing reports whether the server refused a statement because its table or database does not exist.
-func TableMissing(err error) bool { return mysqlconn.TableMissing(err) }
-
-// StatementWrong reports whether the server refused a statement as invalid, so that retrying it cannot succeed.
-func StatementWrong(err error) bool { return mysqlconn.StatementWrong(err) }
-
-// QuoteName quotes an SQL identifier.
-func QuoteName(name string) string { return sqlname.Quote(name) }
-
-// Literal returns an SQL expression for s that means the same in every sql_mode.
-func Literal(s string) string { return sqlname.Literal(s) }
-
 // redial opens another connection to s. It returns mysqlconn.ErrOtherServer if the address leads only to other servers.
-func redial(ctx context.Context, l Login, s *Server) (*Conn, error) {
+func redial(ctx context.Context, l mysqlconn.Login, s *Server) (*Conn, error) {
 	c, err := mysqlconn.DialUntil(ctx, l, func(c *mysqlconn.Conn) error { return (*Conn)(c).checkRole(ctx, s, anyRole) })
 	return (*Conn)(c), err
 }

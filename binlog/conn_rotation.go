@@ -24,12 +24,12 @@ type Tour struct {
 const refusalPatience = 5 * time.Second
 
 // NewTour returns a Tour of the addresses, each of which replaces login.Address in turn.
-func NewTour(login Login, addresses []string) *Tour {
+func NewTour(login mysqlconn.Login, addresses []string) *Tour {
 	return &Tour{servers: *mysqlconn.NewRotation(login, addresses)}
 }
 
 // Next returns the login for the next server. At the start of a round it may block up to 2 s for each host name.
-func (t *Tour) Next(ctx context.Context) Login {
+func (t *Tour) Next(ctx context.Context) mysqlconn.Login {
 	if fresh, _ := t.Fresh(); fresh {
 		t.refusal = nil
 	}
@@ -38,7 +38,7 @@ func (t *Tour) Next(ctx context.Context) Login {
 
 // Try starts a new round and calls use for each server until one call returns nil. If none does, it returns all the
 // errors, joined. It returns ctx.Err() once ctx ends.
-func (t *Tour) Try(ctx context.Context, use func(Login) error) error {
+func (t *Tour) Try(ctx context.Context, use func(mysqlconn.Login) error) error {
 	t.refusal = nil
 	err := t.servers.Try(ctx, use)
 	if err == nil {
@@ -60,7 +60,7 @@ func (t *Tour) Restart() {
 func (t *Tour) All() bool { return t.servers.All() }
 
 // Servers returns one login for each server of a round, without advancing the rotation.
-func (t *Tour) Servers(ctx context.Context) []Login { return t.servers.Servers(ctx) }
+func (t *Tour) Servers(ctx context.Context) []mysqlconn.Login { return t.servers.Servers(ctx) }
 
 // Worked records that the server that Next last returned is usable.
 func (t *Tour) Worked() {

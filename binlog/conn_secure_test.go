@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/testkit/sandbox"
 )
 
@@ -162,7 +163,10 @@ func TestWaysIntoARealServer(t *testing.T) {
 			if err := s.Exec(context.Background(), fmt.Sprintf("SET GLOBAL require_secure_transport = %t", c.secure)); err != nil {
 				t.Fatal(err)
 			}
-			l := binlog.Login{Address: s.Addr(), User: c.user, TLS: c.tls, TLSOptional: c.optional, Program: "test", Timeout: time.Minute, Password: c.password}
+			l := mysqlconn.Login{
+				Address: s.Addr(), User: c.user, TLS: c.tls, TLSOptional: c.optional, Program: "test", Timeout: time.Minute,
+				Password: c.password,
+			}
 			l.Dial = c.dial
 			if l.Password == nil {
 				l.Password = func(context.Context) (string, error) { return "right", nil }
@@ -190,7 +194,7 @@ func TestWaysIntoARealServer(t *testing.T) {
 				conn.Close()
 				t.Fatal("it connects")
 			}
-			var fault *binlog.ConnectError
+			var fault *mysqlconn.ConnectError
 			if !errors.As(err, &fault) || fault.Lasting() != c.lasting {
 				t.Errorf("lasting is not %v: %v", c.lasting, err)
 			}
@@ -254,7 +258,10 @@ func TestPluginsForPasswords(t *testing.T) {
 		}
 		for name, secure := range map[string]func(string) (*tls.Config, error){"plain": nil, "TLS": unverified} {
 			for _, again := range []bool{false, true} { // the second time the server has the password in its cache
-				conn, err := binlog.Dial(t.Context(), binlog.Login{Address: m.Addr(), User: plugin, TLS: secure, Password: func(context.Context) (string, error) { return "right", nil }, Timeout: time.Minute})
+				conn, err := binlog.Dial(t.Context(), mysqlconn.Login{
+					Address: m.Addr(), User: plugin, TLS: secure,
+					Password: func(context.Context) (string, error) { return "right", nil }, Timeout: time.Minute,
+				})
 				if err != nil {
 					t.Errorf("%s, %s, again %v: %v", plugin, name, again, err)
 					continue
@@ -311,9 +318,12 @@ func TestPluginsThatAreRefused(t *testing.T) {
 			}
 			heard <- all
 		}()
-		_, err = binlog.Dial(t.Context(), binlog.Login{Address: l.Addr().String(), User: "relay", Password: func(context.Context) (string, error) { return "s3cret", nil }, Timeout: time.Minute})
+		_, err = binlog.Dial(t.Context(), mysqlconn.Login{
+			Address: l.Addr().String(), User: "relay", Password: func(context.Context) (string, error) { return "s3cret", nil },
+			Timeout: time.Minute,
+		})
 		l.Close()
-		var fault *binlog.ConnectError
+		var fault *mysqlconn.ConnectError
 		if !errors.As(err, &fault) || !fault.Lasting() || !strings.Contains(err.Error(), "MySQL at "+l.Addr().String()+" "+c.want) {
 			t.Errorf("%s, %s: got %v", c.greeting, c.change, err)
 		}

@@ -52,7 +52,7 @@ type Server struct {
 }
 
 // Inspect connects to a server and returns its state. It blocks as Dial does.
-func Inspect(ctx context.Context, l Login) (*Server, error) {
+func Inspect(ctx context.Context, l mysqlconn.Login) (*Server, error) {
 	c, err := Dial(ctx, l)
 	if err != nil {
 		return nil, err
@@ -211,7 +211,7 @@ type Kept struct {
 
 // Distance connects to a server and returns the retention headroom of offset pos in file. It fails if the server lacks
 // the file, and with a *SourceError if the account lacks REPLICATION CLIENT. It blocks as Dial does.
-func Distance(ctx context.Context, l Login, file string, pos uint64) (Kept, error) {
+func Distance(ctx context.Context, l mysqlconn.Login, file string, pos uint64) (Kept, error) {
 	c, err := Dial(ctx, l)
 	if err != nil {
 		return Kept{}, err
@@ -221,7 +221,7 @@ func Distance(ctx context.Context, l Login, file string, pos uint64) (Kept, erro
 }
 
 // Kept is like Distance, but uses an open connection.
-func (c *Conn) Kept(ctx context.Context, l Login, file string, pos uint64) (Kept, error) {
+func (c *Conn) Kept(ctx context.Context, l mysqlconn.Login, file string, pos uint64) (Kept, error) {
 	var k Kept
 	logs, err := c.binlogs(ctx)
 	if err = c.explainDenial(err); isPermanent(err) {

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/testkit/sandbox"
 )
 
@@ -19,7 +20,7 @@ func TestOldServersAcceptTheSessionSettings(t *testing.T) {
 			if err := m.Exec(t.Context(), "SET GLOBAL autocommit = 0, GLOBAL completion_type = 'RELEASE'"); err != nil {
 				t.Fatal(err)
 			}
-			c, err := binlog.Dial(t.Context(), binlog.Login{Address: m.Addr(), User: "root", Timeout: time.Minute})
+			c, err := binlog.Dial(t.Context(), mysqlconn.Login{Address: m.Addr(), User: "root", Timeout: time.Minute})
 			if err != nil {
 				t.Fatal(err)
 			}

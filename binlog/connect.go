@@ -96,7 +96,7 @@ func (r *Reader) connect(ctx context.Context) error {
 var errNotAllowed = errors.New("a dump is not allowed now")
 
 // connectTo makes one attempt: it checks the server of l, requests the dump, and fills in r.dump.
-func (r *Reader) connectTo(ctx context.Context, l Login) error {
+func (r *Reader) connectTo(ctx context.Context, l mysqlconn.Login) error {
 	c, err := Dial(ctx, l)
 	if err != nil {
 		return err

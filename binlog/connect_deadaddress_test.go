@@ -7,6 +7,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"outbox-relay/internal/mysql/mysqlconn"
 )
 
 const hintPurged = "copy the purged binlog files from a backup"
@@ -16,7 +18,7 @@ const hintPurged = "copy the purged binlog files from a backup"
 func purgedBesideADeadAddress(t *testing.T, addresses ...string) *SourceError {
 	t.Helper()
 	lookup := func(context.Context, string) ([]string, error) { return []string{"::1", "127.0.0.1"}, nil }
-	tour := NewTour(Login{Lookup: lookup}, addresses)
+	tour := NewTour(mysqlconn.Login{Lookup: lookup}, addresses)
 	tour.refusedAt = time.Now().Add(-refusalPatience)
 	tour.Next(t.Context())
 	if err := tour.Failed(syscall.ECONNREFUSED, false); err != nil {
@@ -41,7 +43,7 @@ func TestAGapBesideADeadAddressSaysHowToGetTheSnapshot(t *testing.T) {
 }
 
 func TestAGapBesideAReplicaSaysHowToReadIt(t *testing.T) {
-	tour := NewTour(Login{}, []string{"127.0.0.1:1", "127.0.0.1:2"})
+	tour := NewTour(mysqlconn.Login{}, []string{"127.0.0.1:1", "127.0.0.1:2"})
 	tour.refusedAt = time.Now().Add(-refusalPatience)
 	tour.Next(t.Context())
 	_ = tour.Failed(&SourceError{Reason: ReasonPurged, Hint: hintPurged, writable: true}, true)

@@ -9,6 +9,8 @@ import (
 	"sync"
 	"time"
 
+	"outbox-relay/internal/mysql/catalog"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/servercheck"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/quote"
@@ -27,7 +29,7 @@ func (e *notPrimaryError) Error() string {
 }
 
 // checkServer runs the server checks for a reader of the tables.
-func (c *Conn) checkServer(s *Server, tables []TableName, primary bool) (*servercheck.Report, error) {
+func (c *Conn) checkServer(s *Server, tables []catalog.TableName, primary bool) (*servercheck.Report, error) {
 	if primary && s.ReadOnly {
 		return nil, &notPrimaryError{s.Address}
 	}
@@ -52,7 +54,7 @@ func (c *Conn) replicationState(s *Server) (*servercheck.Report, error) {
 	return c.checkServer(s, nil, anyRole)
 }
 
-func checkOptions(tables []TableName, primary bool) servercheck.Options {
+func checkOptions(tables []catalog.TableName, primary bool) servercheck.Options {
 	o := servercheck.Options{Primary: primary}
 	for _, t := range tables {
 		o.Tables = append(o.Tables, servercheck.Table(t))
@@ -62,7 +64,7 @@ func checkOptions(tables []TableName, primary bool) servercheck.Options {
 
 // Delivers returns a *SourceError if the server's settings or filters keep rows of the tables from a Reader. Other
 // errors are transient. The meaning of primary is that of Options.Primary.
-func (c *Conn) Delivers(s *Server, tables []TableName, primary bool) error {
+func (c *Conn) Delivers(s *Server, tables []catalog.TableName, primary bool) error {
 	report, err := c.checkServer(s, tables, primary)
 	if err != nil {
 		return err
@@ -103,7 +105,7 @@ func warningAt(s *Server, f servercheck.Finding) problem.Problem {
 		p.Subject = f.Detail
 		p = p.Following([]problem.Code{problem.TableRenamed}, f.Detail)
 	case findingLogin, findingUnchecked:
-		if errors.As(f.Err, new(*ConnectError)) { // that error already has the address and the remedy
+		if errors.As(f.Err, new(*mysqlconn.ConnectError)) { // that error already has the address and the remedy
 			p = problem.From(problem.SourceWarning, f.Err)
 			p.Reason = f.Name
 		}
@@ -286,7 +288,7 @@ func (h *health) publish(s *Server, report *servercheck.Report, more ...serverch
 }
 
 // inspectAt is inspect on a connection of its own.
-func (h *health) inspectAt(ctx context.Context, l Login) (*Server, *servercheck.Report, error) {
+func (h *health) inspectAt(ctx context.Context, l mysqlconn.Login) (*Server, *servercheck.Report, error) {
 	c, err := Dial(ctx, l)
 	if err != nil {
 		return nil, nil, err

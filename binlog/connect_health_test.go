@@ -11,6 +11,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/testkit/sandbox"
 )
 
@@ -100,8 +101,8 @@ func TestTheRowsBeforeARenameAreReadAlthoughAViewHasTheOldName(t *testing.T) {
 		"GRANT SELECT ON app.base TO minimal")
 
 	// The binlog has no column names, so the reader must look them up in the table, and not in the view.
-	f.options.RenamedTo = func(binlog.TableName) binlog.TableName {
-		return binlog.TableName{Schema: "app", Name: "base"}
+	f.options.RenamedTo = func(catalog.TableName) catalog.TableName {
+		return catalog.TableName{Schema: "app", Name: "base"}
 	}
 	f.start(primary).awaitKeys("a")
 	f.stop()

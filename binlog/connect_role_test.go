@@ -11,6 +11,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/testkit/sandbox"
 )
 
@@ -27,7 +28,7 @@ func (n *names) set(servers map[string]string, ips ...string) {
 	n.ips, n.servers = ips, servers
 }
 
-func (n *names) use(l *binlog.Login) {
+func (n *names) use(l *mysqlconn.Login) {
 	l.Lookup = func(context.Context, string) ([]string, error) {
 		n.mu.Lock()
 		defer n.mu.Unlock()
@@ -157,7 +158,7 @@ func TestAFirstStartTriesEachServer(t *testing.T) {
 	off, m := sandbox.RunMySQL(t, sandbox.MySQLOptions{Args: []string{"--gtid-mode=OFF"}}), sandbox.SharedMySQL(t)
 	o := binlog.StartOptions{
 		Name: t.Name(), Addresses: []string{off.Addr(), m.Addr()}, Start: "earliest",
-		Login: binlog.Login{User: "relay", Password: func(context.Context) (string, error) { return "relay", nil }},
+		Login: mysqlconn.Login{User: "relay", Password: func(context.Context) (string, error) { return "relay", nil }},
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/internal/testkit/sandbox"
 )
@@ -139,7 +140,7 @@ func TestChoosingBetweenAPrimaryAndItsReplica(t *testing.T) {
 		insertKeys(t, primary, "a")
 		waitForSet(t, replica, executedOn(t, primary))
 		narrow := f.options.Tables
-		f.options.Tables = []binlog.TableName{{Schema: "%", Name: "o"}}
+		f.options.Tables = []catalog.TableName{{Schema: "%", Name: "o"}}
 		f.start(replica).awaitHalt(binlog.ReasonFiltered, "narrow the pattern")
 		f.stop()
 		f.options.Tables = narrow

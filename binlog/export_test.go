@@ -10,6 +10,7 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/binlog/internal/wire"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/servercheck"
 )
@@ -25,7 +26,7 @@ func SetBuffers(r *Reader, stream, inner int) {
 func SetMoveInterval(r *Reader, d time.Duration) { r.health.moveInterval = d }
 
 // HasMoved runs one round of an AddressWatch.
-func HasMoved(ctx context.Context, l Login, instance string) bool {
+func HasMoved(ctx context.Context, l mysqlconn.Login, instance string) bool {
 	moved, _ := mysqlconn.FindInstance(ctx, l, instance)
 	return moved
 }
@@ -60,7 +61,7 @@ func Explained(err error) bool {
 
 // Events gives a Reader's way of taking events, apart from cutting packets and comparing checksums: each is handed to take as it stands in a
 // binlog file. steps are the transactions of the steps so far.
-func Events(tables ...TableName) (take func(whole []byte) error, steps func() int, err error) {
+func Events(tables ...catalog.TableName) (take func(whole []byte) error, steps func() int, err error) {
 	r, err := newReader(Options{Name: "events", Addresses: []string{"none"}, Tables: tables, Start: new(gtid.Set), Memory: 1 << 20, RowLimit: 1 << 20})
 	if err != nil {
 		return nil, nil, err

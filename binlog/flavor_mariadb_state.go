@@ -12,6 +12,7 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/binlog/internal/wire"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/servercheck"
 )
 
@@ -135,7 +136,9 @@ func (s *Server) withPredecessors(position *gtid.Set) *gtid.Set {
 
 // mariaDBCommitTime returns the number and time of the first transaction that id's server generated from id on. They
 // are 0 unless s is that server, because a replica logs its own times.
-func mariaDBCommitTime(ctx context.Context, l Login, s *Server, id gtid.GTID) (number, micros int64, err error) {
+func mariaDBCommitTime(
+	ctx context.Context, l mysqlconn.Login, s *Server, id gtid.GTID,
+) (number, micros int64, err error) {
 	if !s.generates(id.UUID) {
 		return 0, 0, nil
 	}

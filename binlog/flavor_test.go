@@ -8,12 +8,13 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/testkit/sandbox"
 )
 
 func serverState(t *testing.T, m *sandbox.MySQL) *binlog.Server {
 	t.Helper()
-	s, err := binlog.Inspect(t.Context(), binlog.Login{Address: m.Addr(), User: "root", FilePositions: m.NoGTIDs()})
+	s, err := binlog.Inspect(t.Context(), mysqlconn.Login{Address: m.Addr(), User: "root", FilePositions: m.NoGTIDs()})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -24,7 +25,7 @@ func serverState(t *testing.T, m *sandbox.MySQL) *binlog.Server {
 func firstPositionOn(t *testing.T, m *sandbox.MySQL, start string) (*gtid.Set, error) {
 	return binlog.FirstPosition(t.Context(), binlog.StartOptions{
 		Name: t.Name(), Addresses: []string{m.Addr()}, Start: start, XAWait: time.Millisecond,
-		Login: binlog.Login{User: "root", FilePositions: m.NoGTIDs()},
+		Login: mysqlconn.Login{User: "root", FilePositions: m.NoGTIDs()},
 	})
 }
 

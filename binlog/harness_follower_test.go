@@ -15,6 +15,8 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/mysql/catalog"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/testkit/sandbox"
 )
@@ -58,8 +60,8 @@ type follower struct {
 func newFollower(t *testing.T, m *sandbox.MySQL) *follower {
 	t.Helper()
 	f := &follower{t: t, stop: func() {}, options: binlog.Options{
-		Name: t.Name(), Tables: []binlog.TableName{{Schema: "app", Name: "o"}},
-		Login:     binlog.Login{User: "minimal", Password: func(context.Context) (string, error) { return "relay", nil }},
+		Name: t.Name(), Tables: []catalog.TableName{{Schema: "app", Name: "o"}},
+		Login:     mysqlconn.Login{User: "minimal", Password: func(context.Context) (string, error) { return "relay", nil }},
 		Heartbeat: time.Second, Memory: 1 << 20, RowLimit: 1 << 20,
 	}}
 	f.options.Login.FilePositions = m.NoGTIDs()
@@ -82,7 +84,7 @@ func (f *follower) start(servers ...*sandbox.MySQL) *follower {
 	if f.reader, err = binlog.New(o); err != nil {
 		f.t.Fatal(err)
 	}
-	binlog.SetMoveInterval(f.reader, cmp.Or(f.moveInterval, binlog.MoveInterval))
+	binlog.SetMoveInterval(f.reader, cmp.Or(f.moveInterval, mysqlconn.MoveInterval))
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	running.Go(func() {

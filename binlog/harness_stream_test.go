@@ -11,6 +11,8 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/mysql/catalog"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/testkit/fakemysql"
 )
 
@@ -19,8 +21,9 @@ const fakeDatabase = "app"
 // fakeOptions are those of a reader of the source that watches app.o and starts behind nothing.
 func fakeOptions(s *fakemysql.Source) binlog.Options {
 	return binlog.Options{
-		Name: "fake", Addresses: []string{"fake:3306"}, Tables: []binlog.TableName{{Schema: fakeDatabase, Name: "o"}},
-		Login: binlog.Login{User: "relay", Dial: s.Dial}, Start: new(gtid.Set), Heartbeat: time.Second, Memory: 1 << 20, RowLimit: 1 << 20,
+		Name: "fake", Addresses: []string{"fake:3306"}, Tables: []catalog.TableName{{Schema: fakeDatabase, Name: "o"}},
+		Login: mysqlconn.Login{User: "relay", Dial: s.Dial}, Start: new(gtid.Set), Heartbeat: time.Second, Memory: 1 << 20,
+		RowLimit: 1 << 20,
 	}
 }
 

@@ -59,7 +59,7 @@ type monitor struct {
 	usedAt time.Time
 
 	// Once the monitor has started, only the goroutine of run uses these.
-	addressWatch  *AddressWatch
+	addressWatch  *mysqlconn.AddressWatch
 	stateAt       time.Time           // no state in newState, now or earlier, was requested after this time
 	report        *servercheck.Report // of the latest check
 	tableFindings []servercheck.Finding
@@ -70,7 +70,7 @@ type monitor struct {
 func (m *monitor) start(ctx context.Context) {
 	m.ctx, m.cancel = context.WithCancelCause(ctx)
 	m.stateAt = time.Now()
-	m.addressWatch = WatchAddress(m.ctx, m.dump.login(), m.instance, m.health.moveInterval)
+	m.addressWatch = mysqlconn.WatchAddress(m.ctx, m.dump.login(), m.instance, m.health.moveInterval)
 	m.done.Go(m.run)
 	if len(m.opts.Addresses) > 1 {
 		m.done.Go(m.watchRivals)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/servercheck"
 	"outbox-relay/internal/support/backoff"
 )
@@ -89,7 +90,7 @@ func standsAlone(report *servercheck.Report) bool { return !report.Replica() && 
 
 // isRival reports whether the server of l is a rival, and updates its entry in known. A search that fails is repeated
 // in the next round.
-func (m *monitor) isRival(known suspects, l Login, ours *Server, report *servercheck.Report) bool {
+func (m *monitor) isRival(known suspects, l mysqlconn.Login, ours *Server, report *servercheck.Report) bool {
 	c, err := Dial(m.ctx, l)
 	if err != nil {
 		return false
@@ -222,7 +223,9 @@ func (s *Server) ownIn(set *gtid.Set) *gtid.Set {
 // findRow reads the binlog of s after from. It returns the first transaction in among that inserts into a watched table
 // with the server id origin, or nil. If the scan halts, nothing shows that the transactions are harmless, so it returns
 // all of them.
-func (m *monitor) findRow(l Login, s *Server, from, among *gtid.Set, origin uint32) (found *gtid.Set, _ error) {
+func (m *monitor) findRow(
+	l mysqlconn.Login, s *Server, from, among *gtid.Set, origin uint32,
+) (found *gtid.Set, _ error) {
 	if among.IsEmpty() {
 		return nil, nil
 	}
@@ -241,7 +244,7 @@ func (m *monitor) findRow(l Login, s *Server, from, among *gtid.Set, origin uint
 }
 
 // search is scanAfter with the watched tables. It skips what the server has purged.
-func (m *monitor) search(l Login, s *Server, from *gtid.Set, done func(scanPoint) bool) error {
+func (m *monitor) search(l mysqlconn.Login, s *Server, from *gtid.Set, done func(scanPoint) bool) error {
 	l.BinlogDir = ""
 	from = from.Clone()
 	from.AddSet(s.Purged)

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/servercheck"
 	"outbox-relay/internal/testkit/pinned"
 )
@@ -27,7 +28,7 @@ func TestPinnedServerFacts(t *testing.T) {
 
 func TestPinnedTableName(t *testing.T) {
 	t.Parallel()
-	pinned.JSON(t, pinned.Filled[TableName](), `{"Schema":"s1","Name":"s2"}`)
+	pinned.JSON(t, pinned.Filled[catalog.TableName](), `{"Schema":"s1","Name":"s2"}`)
 }
 
 // The rule history stores the layout of a renamed table, and a later process reads the table again with it.
@@ -35,7 +36,9 @@ func TestPinnedColumnsForCatchUp(t *testing.T) {
 	t.Parallel()
 	const before = `[{"schema":"shop","table":"a","versions":[{"columns":[{"name":"id","type":3}]}]}]`
 	layout := json.RawMessage(`[{"name":"id","type":8,"primary_key":true}]`)
-	after := ColumnsForCatchUp(json.RawMessage(before), new(gtid.Set), TableName{Schema: "shop", Name: "b"}, layout)
+	after := ColumnsForCatchUp(json.RawMessage(before), new(gtid.Set), catalog.TableName{
+		Schema: "shop", Name: "b",
+	}, layout)
 	pinned.JSON(t, after, `
 		[{"schema":"shop","table":"a","versions":[{"columns":[{"name":"id","type":3}]}]},{"schema":"shop",
 		"table":"b","versions":[{"columns":[{"name":"id","type":8,"primary_key":true}]}]}]`)

@@ -16,6 +16,7 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/binlog/internal/rowbuf"
 	"outbox-relay/binlog/internal/wire"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
@@ -25,14 +26,14 @@ import (
 
 // Options configure a Reader.
 type Options struct {
-	Name      string   // the relay's name: the replica UUID and the default server id derive from it
-	Login     Login    // Address is replaced by each of Addresses in turn
-	Addresses []string // tried in order; each IP address of a host name counts as a server
+	Name      string          // the relay's name: the replica UUID and the default server id derive from it
+	Login     mysqlconn.Login // Address is replaced by each of Addresses in turn
+	Addresses []string        // tried in order; each IP address of a host name counts as a server
 	// Primary reads only a writable server (read_only=OFF), and leaves one that becomes read-only.
 	Primary  bool
-	ServerID uint32      // 0 derives it from Name
-	Tables   []TableName // watched tables or patterns (see TableName.IsPattern); all other rows are skipped
-	Start    *gtid.Set   // the transactions already published; the Reader copies it
+	ServerID uint32              // 0 derives it from Name
+	Tables   []catalog.TableName // watched tables or patterns (see TableName.IsPattern); all other rows are skipped
+	Start    *gtid.Set           // the transactions already published; the Reader copies it
 	// Columns is the result of an earlier Reader's Columns for Start, or nil.
 	Columns json.RawMessage
 	// AssumeColumns names the columns of rows that halted the reader with ReasonColumnsUnknown. Each entry has the
@@ -45,11 +46,11 @@ type Options struct {
 	Heartbeat time.Duration
 
 	// Own is the table that holds the relay's checkpoint, if there is one. See Transaction.Own.
-	Own TableName
+	Own catalog.TableName
 
 	// OtherOutboxes are outbox tables, or patterns, besides Tables. Their rows are skipped, and they affect only
 	// Transaction.Alone. The list may repeat entries of Tables.
-	OtherOutboxes []TableName
+	OtherOutboxes []catalog.TableName
 
 	// Deletes also returns deleted rows, except very large ones. See Transaction.RowDeleted. They count in Row.Number.
 	Deletes bool
@@ -67,13 +68,13 @@ type Options struct {
 	CatchUps []CatchUp
 	// RenamedTo, if not nil, returns the current name of a table, which is its argument unless the table was renamed. The
 	// columns of a table that is gone are looked up under that name. A view under the old name counts as a missing table.
-	RenamedTo func(TableName) TableName
+	RenamedTo func(catalog.TableName) catalog.TableName
 
 	// HaltOnCaseVariant halts at any insert into an unwatched table that Tables would match if case were ignored.
 	HaltOnCaseVariant bool
 
 	// AllowStatementWrites are unwatched tables, or patterns, that statement-format changes may target without a halt.
-	AllowStatementWrites []TableName
+	AllowStatementWrites []catalog.TableName
 
 	// These policies continue where the Reader would otherwise halt.
 	IgnoreStatementWrites bool // count and skip a statement-format change that may have written a watched table
@@ -153,7 +154,7 @@ type Reader struct {
 type Status struct {
 	Connected  bool
 	Address    string
-	Login      Login // reaches exactly the server being read, or last read
+	Login      mysqlconn.Login // reaches exactly the server being read, or last read
 	ServerUUID gtid.UUID
 	Since      time.Time // when Connected was last set
 	// LastError is why the last connection ended or could not be made. It is cleared with FailingSince.
@@ -238,7 +239,7 @@ func newReader(o Options) (*Reader, error) {
 		xa:    xaState{branches: map[event.XABranch]*branch{}},
 		buf:   buffers{mem: rowbuf.Memory{Limit: o.Memory}, size: bufferSize},
 	}
-	r.health.reader, r.health.moveInterval = r, MoveInterval
+	r.health.reader, r.health.moveInterval = r, mysqlconn.MoveInterval
 	r.flavor = mysqlFlavor{r}
 	r.buf.spool = rowbuf.Spool{Dir: o.SpoolDir, Limit: o.SpoolLimit, Reserve: o.ReserveSpool}
 
@@ -262,8 +263,8 @@ func newReader(o Options) (*Reader, error) {
 		return nil, fmt.Errorf("binlog: %w", err)
 	}
 	r.rowless.set = gtid.Intersect(o.Start, r.servers.Rowless)
-	if o.Own != (TableName{}) {
-		r.own = newWatched([]TableName{o.Own})
+	if o.Own != (catalog.TableName{}) {
+		r.own = newWatched([]catalog.TableName{o.Own})
 	}
 
 	r.current.rows = r.buf.newLog()
@@ -411,7 +412,7 @@ func isPermanent(err error) bool {
 
 // isPermanentConnectError reports whether a login failed for a reason that does not pass, such as a wrong password.
 func isPermanentConnectError(err error) bool {
-	c, ok := errors.AsType[*ConnectError](err)
+	c, ok := errors.AsType[*mysqlconn.ConnectError](err)
 	return ok && c.Lasting()
 }
 

@@ -12,6 +12,8 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/mysql/catalog"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/testkit/sandbox"
 )
 
@@ -199,7 +201,7 @@ func TestStatementFormatWritesOfAWatchedDatabaseStopTheReader(t *testing.T) {
 func TestTwoSpellingsOfOneTableStopTheReaderWhereCaseDoesNotMatter(t *testing.T) {
 	t.Parallel()
 	twice := func(o *binlog.Options) {
-		o.Tables = append(o.Tables, binlog.TableName{Schema: o.Tables[0].Schema, Name: "O"})
+		o.Tables = append(o.Tables, catalog.TableName{Schema: o.Tables[0].Schema, Name: "O"})
 	}
 	b := newBench(t, sandbox.RunMySQL(t, sandbox.MySQLOptions{FoldNames: true}), twice)
 	wantReason(t, <-next(b.ctx, b.reader), binlog.ReasonTableNames, b.name+".o and "+b.name+".O are one table",
@@ -376,7 +378,7 @@ func TestAWrongPasswordIsOneSentence(t *testing.T) {
 		o.Login.Password = func(context.Context) (string, error) { return "wrong", nil }
 	})
 	err := <-next(b.ctx, b.reader)
-	var c *binlog.ConnectError
+	var c *mysqlconn.ConnectError
 	if !errors.As(err, &c) || !c.Lasting() || !strings.Contains(err.Error(), `refuses user "relay"`) || !strings.Contains(err.Error(), "source.password") {
 		t.Errorf("got %v", err)
 	}

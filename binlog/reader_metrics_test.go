@@ -9,6 +9,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/testkit/sandbox"
 )
 
@@ -119,7 +120,9 @@ func TestDistanceCountsTheBinlogsBeforeAPosition(t *testing.T) {
 	b := newBench(t, sandbox.RunMySQL(t, sandbox.MySQLOptions{}), nil)
 	b.exec("INSERT INTO o(aggregate_id) VALUES ('k')", "FLUSH BINARY LOGS", "INSERT INTO o(aggregate_id) VALUES ('k')")
 	b.rows(2)
-	l := binlog.Login{Address: b.mysql.Addr(), User: "relay", Password: func(context.Context) (string, error) { return "relay", nil }}
+	l := mysqlconn.Login{
+		Address: b.mysql.Addr(), User: "relay", Password: func(context.Context) (string, error) { return "relay", nil },
+	}
 	_, file, pos := b.reader.Source()
 	before, err := binlog.Distance(b.ctx, l, file, pos)
 	if err != nil {

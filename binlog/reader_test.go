@@ -13,6 +13,8 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/mysql/catalog"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/testkit/sandbox"
 )
 
@@ -45,8 +47,8 @@ func newBench(t *testing.T, m *sandbox.MySQL, change func(*binlog.Options)) *ben
 func (b *bench) open(start *gtid.Set, change func(*binlog.Options)) {
 	b.t.Helper()
 	o := binlog.Options{
-		Name: b.t.Name(), Addresses: []string{b.mysql.Addr()}, Tables: []binlog.TableName{{Schema: b.name, Name: "o"}},
-		Login: binlog.Login{User: "relay", Password: func(context.Context) (string, error) { return "relay", nil }},
+		Name: b.t.Name(), Addresses: []string{b.mysql.Addr()}, Tables: []catalog.TableName{{Schema: b.name, Name: "o"}},
+		Login: mysqlconn.Login{User: "relay", Password: func(context.Context) (string, error) { return "relay", nil }},
 		Start: start, Heartbeat: time.Second, Memory: 1 << 20, RowLimit: 16 << 20, SpoolDir: b.t.TempDir(), SpoolLimit: 1 << 30,
 	}
 	if change != nil {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/servercheck"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
@@ -256,7 +257,7 @@ func (r *Reader) comparePosition(
 	case !r.opts.SkipGap:
 		// Own is set if the checkpoint is stored in a MySQL table. The transaction that saves a checkpoint always comes after
 		// the saved position.
-		if r.opts.Own != (TableName{}) {
+		if r.opts.Own != (catalog.TableName{}) {
 			purged.Detail += "; one of them may be the save that stored this checkpoint in " + r.opts.Own.String()
 		}
 		return change, purged

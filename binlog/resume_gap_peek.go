@@ -11,6 +11,7 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/internal/wire"
+	"outbox-relay/internal/mysql/mysqlconn"
 )
 
 // Before a Reader resumes, it checks facts that only the raw binlog events show, such as when a file was created, or
@@ -62,7 +63,7 @@ func (c *Conn) requestDumpAt(serverID uint32, file string, offset uint64) error 
 //
 // An event's Body is valid only during visit, and is nil if the event does not fit into probeBufferSize.
 func readShortDump(
-	ctx context.Context, l Login, s *Server, request func(*Conn) error, visit func(*wire.Event) bool,
+	ctx context.Context, l mysqlconn.Login, s *Server, request func(*Conn) error, visit func(*wire.Event) bool,
 ) error {
 	c, err := redial(ctx, l, s)
 	if err != nil {

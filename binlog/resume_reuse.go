@@ -14,6 +14,7 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/binlog/internal/wire"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/servercheck"
 )
 
@@ -182,7 +183,7 @@ func reusedGTIDsError(s *Server, report *servercheck.Report, location Place, rea
 // commitTimeProbe reads the commit times of single transactions from a server's binlog. Each read opens a connection.
 type commitTimeProbe struct {
 	ctx    context.Context
-	login  Login
+	login  mysqlconn.Login
 	server *Server
 	gtids  gtid.Range // the transactions that may be probed, all of one sequence; zero for none
 	// If a number does not exist, MariaDB sends the next transaction instead. onlyInRange ignores that transaction if it

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/testkit/sandbox"
 )
 
@@ -175,7 +176,7 @@ func (c cutConn) Write(p []byte) (int, error) { return len(p), c.Close() }
 
 func TestACutLoginDoesNotAdviseDisablingTLS(t *testing.T) {
 	t.Parallel()
-	_, err := binlog.Dial(t.Context(), binlog.Login{
+	_, err := binlog.Dial(t.Context(), mysqlconn.Login{
 		Address: sandbox.SharedMySQL(t).Addr(), User: "relay",
 		Password: func(context.Context) (string, error) { return "relay", nil },
 		TLS:      func(string) (*tls.Config, error) { return &tls.Config{ServerName: "localhost"}, nil },

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/mysql/catalog"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/servercheck"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/backoff"
@@ -18,18 +20,18 @@ import (
 
 // StartOptions configure FirstPosition.
 type StartOptions struct {
-	Name      string   // the relay's name
-	Login     Login    // Address is replaced by each of Addresses in turn
-	Addresses []string // candidates, tried in order
-	Primary   bool     // as Options.Primary
-	Start     string   // latest, earliest, a time in RFC 3339, or a position (see Conn.Resolve)
+	Name      string          // the relay's name
+	Login     mysqlconn.Login // Address is replaced by each of Addresses in turn
+	Addresses []string        // candidates, tried in order
+	Primary   bool            // as Options.Primary
+	Start     string          // latest, earliest, a time in RFC 3339, or a position (see Conn.Resolve)
 	// SkipUnknownXA is the Options.SkipUnknownXA of the Reader that will follow. It affects only a warning's text.
 	SkipUnknownXA bool
 	// XAWait bounds how long a start at latest waits for XA branches that are already prepared; 0 means 10 s.
 	XAWait time.Duration
 	Logger *slog.Logger // nil: nothing is logged
 	// Tables are those of Options.Tables. With them the position comes from the server that a Reader would prefer.
-	Tables []TableName
+	Tables []catalog.TableName
 	// Early takes the latest position even if binlog_format or a missing privilege on MariaDB will halt the Reader, so
 	// that the rows from during that halt are read. A snapshot must not start from such a position.
 	Early bool

@@ -44,8 +44,8 @@ const (
 // the XA COMMIT of x in A:12. The position is A:1-10:12, so the Reader gets the rows of y.
 type startFinder struct {
 	opts     StartOptions
-	login    Login     // of the server being tried
-	deadline time.Time // of the wait for branches; zero until it starts
+	login    mysqlconn.Login // of the server being tried
+	deadline time.Time       // of the wait for branches; zero until it starts
 }
 
 // errNoXARecover means that the account may not list prepared branches.

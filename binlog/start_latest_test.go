@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/testkit/sandbox"
 )
 
@@ -53,7 +54,7 @@ func startAtLatest(t *testing.T, m *sandbox.MySQL, limit time.Duration) error {
 	ctx, cancel := context.WithTimeout(t.Context(), limit)
 	defer cancel()
 	_, err := binlog.FirstPosition(ctx, binlog.StartOptions{
-		Name: t.Name(), Addresses: []string{m.Addr()}, Start: "latest", Login: binlog.Login{User: "root"},
+		Name: t.Name(), Addresses: []string{m.Addr()}, Start: "latest", Login: mysqlconn.Login{User: "root"},
 	})
 	return err
 }

@@ -16,6 +16,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/testkit/sandbox"
 )
 
@@ -84,7 +85,7 @@ func (l *logTap) String() string {
 func (b *bench) startOptions(l *logTap) binlog.StartOptions {
 	return binlog.StartOptions{
 		Name: b.t.Name(), Addresses: []string{b.mysql.Addr()}, Start: "latest", Logger: slog.New(slog.NewTextHandler(l, nil)),
-		Login: binlog.Login{User: "relay", Password: func(context.Context) (string, error) { return "relay", nil }},
+		Login: mysqlconn.Login{User: "relay", Password: func(context.Context) (string, error) { return "relay", nil }},
 	}
 }
 

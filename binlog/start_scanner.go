@@ -7,6 +7,7 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/binlog/internal/wire"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 )
 
@@ -19,8 +20,8 @@ type scanner struct{ *Reader }
 
 // scanTargets are what a scanner looks for besides transactions.
 type scanTargets struct {
-	inserts []TableName // tables or patterns; see scanPoint.inserted
-	ddl     *ddlScan    // collects schema changes; may be nil
+	inserts []catalog.TableName // tables or patterns; see scanPoint.inserted
+	ddl     *ddlScan            // collects schema changes; may be nil
 }
 
 // scanPoint is the state of a scan between two events. Its pointers are valid until the next event.
@@ -38,7 +39,7 @@ type scanPoint struct {
 }
 
 // scanOptions returns the usual options for a scan of one server after a position.
-func scanOptions(l Login, from *gtid.Set) Options {
+func scanOptions(l mysqlconn.Login, from *gtid.Set) Options {
 	return Options{
 		Name: "search " + rand.Text(), Login: l, Addresses: []string{l.Address}, Start: from,
 		IgnoreStatementWrites: true, SkipUnknownXA: true, RowLimit: maxTableMap,

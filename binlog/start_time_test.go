@@ -12,6 +12,8 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/mysql/catalog"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/testkit/sandbox"
 )
@@ -21,7 +23,7 @@ func TestARewindAllowsForAServerWhoseClockIsBehind(t *testing.T) {
 	t.Parallel()
 	m := sandbox.SharedMySQL(t)
 	password := func(context.Context) (string, error) { return "relay", nil }
-	c, err := binlog.Dial(t.Context(), binlog.Login{Address: m.Addr(), User: "relay", Password: password})
+	c, err := binlog.Dial(t.Context(), mysqlconn.Login{Address: m.Addr(), User: "relay", Password: password})
 	sandbox.Require(t, err)
 	defer c.Close()
 	serverTime := time.Now().Unix()
@@ -50,7 +52,7 @@ func TestARewindDoesNotPassTheBackupOfAMariaDBReplica(t *testing.T) {
 	m := sandbox.RunMySQL(t, sandbox.MariaDB11.Options())
 	createApp(t, m)
 	const insert = "INSERT INTO app.o(aggregate_id) VALUES ('a')"
-	c, err := binlog.Dial(t.Context(), binlog.Login{Address: m.Addr(), User: "root"})
+	c, err := binlog.Dial(t.Context(), mysqlconn.Login{Address: m.Addr(), User: "root"})
 	sandbox.Require(t, err)
 	defer c.Close()
 	for _, own := range [][]string{nil, {"CREATE USER monitor"}, {"SET gtid_domain_id = 5", insert}} {
@@ -104,7 +106,7 @@ func TestARewindDoesNotPassABackupThatFollowsOwnRows(t *testing.T) {
 		fmt.Sprint("SET original_commit_timestamp = ", replicated.UnixMicro()),
 		"INSERT INTO app.o(aggregate_id) VALUES ('a')")
 
-	c, err := binlog.Dial(t.Context(), binlog.Login{Address: m.Addr(), User: "root"})
+	c, err := binlog.Dial(t.Context(), mysqlconn.Login{Address: m.Addr(), User: "root"})
 	sandbox.Require(t, err)
 	defer c.Close()
 	s := serverState(t, m)
@@ -145,7 +147,7 @@ func TestNoSearchForATimeReachesBeforeTheSwitchToGTIDs(t *testing.T) {
 
 	password := func(context.Context) (string, error) { return "relay", nil }
 	search := func(dir string) {
-		login := binlog.Login{Address: m.Addr(), User: "relay", Password: password, BinlogDir: dir}
+		login := mysqlconn.Login{Address: m.Addr(), User: "relay", Password: password, BinlogDir: dir}
 		c, err := binlog.Dial(t.Context(), login)
 		sandbox.Require(t, err)
 		defer c.Close()
@@ -241,8 +243,8 @@ func arriveFrom(t *testing.T, m *sandbox.MySQL, from binlog.Options, want int) {
 	password := func(context.Context) (string, error) { return "relay", nil }
 	var losses []loss.Loss
 	o := binlog.Options{
-		Name: "arrival", Login: binlog.Login{Address: m.Addr(), User: "relay", Password: password},
-		Addresses: []string{m.Addr()}, Start: from.Start, Tables: []binlog.TableName{{Schema: "app", Name: "outbox"}},
+		Name: "arrival", Login: mysqlconn.Login{Address: m.Addr(), User: "relay", Password: password},
+		Addresses: []string{m.Addr()}, Start: from.Start, Tables: []catalog.TableName{{Schema: "app", Name: "outbox"}},
 		Place: from.Place, Lost: func(l loss.Loss) { losses = append(losses, l) },
 	}
 	c, err := binlog.Dial(t.Context(), o.Login)

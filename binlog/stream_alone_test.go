@@ -9,6 +9,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/testkit/fakemysql"
 	"outbox-relay/internal/testkit/instructions"
 )
@@ -18,9 +19,9 @@ func readAlone(tb testing.TB, spoolDir string, streams ...[]byte) (alone []bool)
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	o := fakeOptions(&fakemysql.Source{Streams: streams, Ended: cancel})
-	o.Tables = append(o.Tables, binlog.TableName{Schema: fakeDatabase, Name: "second"})
-	o.OtherOutboxes = append(slices.Clone(o.Tables), binlog.TableName{Schema: fakeDatabase, Name: "sibling_%"})
-	o.Own = binlog.TableName{Schema: fakeDatabase, Name: "checkpoints"}
+	o.Tables = append(o.Tables, catalog.TableName{Schema: fakeDatabase, Name: "second"})
+	o.OtherOutboxes = append(slices.Clone(o.Tables), catalog.TableName{Schema: fakeDatabase, Name: "sibling_%"})
+	o.Own = catalog.TableName{Schema: fakeDatabase, Name: "checkpoints"}
 	o.IgnoreStatementWrites, o.SpoolDir, o.SpoolLimit = true, spoolDir, 1<<30
 	r, err := binlog.New(o)
 	if err != nil {

@@ -6,6 +6,7 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/binlog/internal/layouts"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/ddl"
 )
 
@@ -15,7 +16,7 @@ import (
 
 // CatchUp describes transactions that are read again for one table, which had no rule when they were first read.
 type CatchUp struct {
-	Table TableName
+	Table catalog.TableName
 	// Passed are the transactions that are read again. The Reader skips the rows and the DDL of other tables in them.
 	Passed *gtid.Set
 	// Unread is the part of Passed in which the Reader reads the rows and the DDL of Table.
@@ -25,10 +26,10 @@ type CatchUp struct {
 // ColumnsForCatchUp changes a result of Reader.Columns at a position, for a table that is read again from its rename.
 // layout is from SchemaChange.Renamed. Without it the table's columns are looked up.
 func ColumnsForCatchUp(
-	columns json.RawMessage, position *gtid.Set, table TableName, layout json.RawMessage,
+	columns json.RawMessage, position *gtid.Set, table catalog.TableName, layout json.RawMessage,
 ) json.RawMessage {
 	var m layouts.Memory
-	if m.Load(columns, func(TableName) *gtid.Set { return position }) != nil {
+	if m.Load(columns, func(catalog.TableName) *gtid.Set { return position }) != nil {
 		return columns // the Reader reports that
 	}
 	m.Forget(table)
@@ -41,7 +42,7 @@ func ColumnsForCatchUp(
 }
 
 // startFor returns the position after which the Reader follows the DDL of a table.
-func (r *Reader) startFor(table TableName) *gtid.Set {
+func (r *Reader) startFor(table catalog.TableName) *gtid.Set {
 	if len(r.catchUps) == 0 {
 		return r.opts.Start
 	}
@@ -61,20 +62,20 @@ func (r *Reader) startFor(table TableName) *gtid.Set {
 
 // afterCatchUps returns the position from which the Reader follows the DDL of all tables, and removes from tables those
 // that it follows sooner.
-func (r *Reader) afterCatchUps(tables []TableName) ([]TableName, *gtid.Set) {
+func (r *Reader) afterCatchUps(tables []catalog.TableName) ([]catalog.TableName, *gtid.Set) {
 	position := r.gtids.seen
 	for _, c := range r.catchUps {
 		if !r.gtids.seen.ContainsSet(c.Passed) {
 			position = position.Clone()
 			position.AddSet(c.Passed)
-			tables = slices.DeleteFunc(tables, func(t TableName) bool { return t == c.Table })
+			tables = slices.DeleteFunc(tables, func(t catalog.TableName) bool { return t == c.Table })
 		}
 	}
 	return tables, position
 }
 
 // readBefore reports whether an earlier Reader has dealt with a table's part of the open transaction.
-func (r *Reader) readBefore(table TableName) (passed bool) {
+func (r *Reader) readBefore(table catalog.TableName) (passed bool) {
 	for _, c := range r.catchUps {
 		if c.Table == table && c.Unread.Contains(r.current.gtid) {
 			return false

@@ -24,6 +24,7 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/binlog/value"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/table/rowscan"
 	"outbox-relay/internal/testkit/sandbox"
@@ -32,7 +33,7 @@ import (
 // dialectBench compares the rows that the reader returns for table o with what SELECT showed when they were written.
 type dialectBench struct {
 	*bench
-	login binlog.Login
+	login mysqlconn.Login
 	start *gtid.Set
 	want  []string
 	maxID string
@@ -44,7 +45,7 @@ func newDialectBench(t *testing.T, m *sandbox.MySQL, setup ...string) *dialectBe
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	t.Cleanup(cancel)
 	b := &dialectBench{bench: &bench{t: t, mysql: m, name: m.NewDatabase(t), ctx: ctx}, maxID: "0"}
-	b.db, b.login = m.DB(t, b.name), binlog.Login{Address: m.Addr(), User: "root", FilePositions: m.NoGTIDs()}
+	b.db, b.login = m.DB(t, b.name), mysqlconn.Login{Address: m.Addr(), User: "root", FilePositions: m.NoGTIDs()}
 	b.exec(setup...)
 	server, err := binlog.Inspect(ctx, b.login)
 	sandbox.Require(t, err)
@@ -62,7 +63,7 @@ func (b *dialectBench) restart(change func(*binlog.Options)) {
 	}
 	b.open(b.start.Clone(), func(o *binlog.Options) {
 		o.Login.FilePositions, o.RowLimit = b.login.FilePositions, 2<<20
-		o.AllowStatementWrites = []binlog.TableName{{Schema: b.name, Name: "allowed"}}
+		o.AllowStatementWrites = []catalog.TableName{{Schema: b.name, Name: "allowed"}}
 		change(o)
 	})
 }
@@ -142,7 +143,7 @@ func (b *dialectBench) verifyScan() {
 	sandbox.Require(b.t, err)
 	defer c.Close()
 	sandbox.Require(b.t, rowscan.Prepare(b.ctx, c))
-	plan, err := rowscan.NewPlan(b.ctx, c, binlog.TableName{Schema: b.name, Name: "o"}, "")
+	plan, err := rowscan.NewPlan(b.ctx, c, catalog.TableName{Schema: b.name, Name: "o"}, "")
 	sandbox.Require(b.t, err)
 	var got []string
 	scan := rowscan.Scan{Plan: plan, Query: rowscan.Query{Limit: 1, RowLimit: 2 << 20}}
@@ -385,7 +386,7 @@ func TestMySQL57WithOldTLSIsNamed(t *testing.T) {
 	t.Parallel()
 	m := sandbox.RunMySQL(t, withRSACertificate(t))
 	config := func(string) (*tls.Config, error) { return &tls.Config{InsecureSkipVerify: true}, nil }
-	_, err := binlog.Dial(t.Context(), binlog.Login{Address: m.Addr(), User: "root", TLS: config, TLSOptional: true})
+	_, err := binlog.Dial(t.Context(), mysqlconn.Login{Address: m.Addr(), User: "root", TLS: config, TLSOptional: true})
 	if err == nil || !strings.Contains(err.Error(), "TLS 1.2") || !strings.Contains(err.Error(), "disabled") {
 		t.Errorf("got %v, want the TLS version and the way out", err)
 	}

@@ -16,6 +16,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/testkit/fakemysql"
 )
 
@@ -52,7 +53,7 @@ func readFuzzed(t *testing.T, dir string, play []byte) fuzzed {
 	defer cancel()
 	source := &fakemysql.Source{Streams: [][]byte{play}, Ended: cancel, Closed: cancel}
 	o := fakeOptions(source)
-	o.Tables = append(o.Tables, binlog.TableName{Schema: "g1", Name: "o"}, binlog.TableName{Schema: "g1", Name: "s"})
+	o.Tables = append(o.Tables, catalog.TableName{Schema: "g1", Name: "o"}, catalog.TableName{Schema: "g1", Name: "s"})
 	o.Memory, o.RowLimit, o.SpoolDir, o.SpoolLimit = fuzzMemory, fuzzRowLimit, dir, 1<<20
 	r, err := binlog.New(o)
 	if err != nil {

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/testkit/sandbox"
 )
 
@@ -13,7 +14,7 @@ import (
 func TestStepsOfTheRelaysOwnCheckpointSaySo(t *testing.T) {
 	t.Parallel()
 	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{})
-	b := newBench(t, m, func(o *binlog.Options) { o.Own = binlog.TableName{Schema: "cp", Name: "cp"} })
+	b := newBench(t, m, func(o *binlog.Options) { o.Own = catalog.TableName{Schema: "cp", Name: "cp"} })
 	b.exec("CREATE DATABASE cp", "CREATE TABLE cp.cp (id INT)")
 	for _, c := range []struct {
 		name       string
@@ -33,7 +34,7 @@ func TestStepsOfTheRelaysOwnCheckpointSaySo(t *testing.T) {
 		b.caughtUp()
 		b.reader.Close()
 		b.exec(c.statements...)
-		b.open(b.done, func(o *binlog.Options) { o.Own = binlog.TableName{Schema: "cp", Name: "cp"} })
+		b.open(b.done, func(o *binlog.Options) { o.Own = catalog.TableName{Schema: "cp", Name: "cp"} })
 		all, steps := true, 0
 		for !b.done.ContainsSet(b.executed()) {
 			tx, err := b.reader.Next(b.ctx)

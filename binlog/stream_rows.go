@@ -10,6 +10,7 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/internal/rowbuf"
 	"outbox-relay/binlog/internal/wire"
+	"outbox-relay/internal/mysql/catalog"
 )
 
 // handleTableMap records which table an id stands for in the row events of the current statement. The server logs a
@@ -44,10 +45,10 @@ func (r *Reader) handleTableMap(ev *wire.Event) error {
 		r.current.wroteOwn = true // even if a watched pattern matches it
 	} else {
 		r.current.wroteOthers = true
-		var rule *TableName
+		var rule *catalog.TableName
 		found, rule = r.watched.lookUp(schema, table)
 		if rule != nil {
-			name := TableName{Schema: string(schema), Name: string(table)}
+			name := catalog.TableName{Schema: string(schema), Name: string(table)}
 			r.current.variants = append(r.current.variants, caseVariant{id, name, *rule})
 		}
 		if found == nil {

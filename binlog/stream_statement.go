@@ -9,6 +9,7 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/internal/rowbuf"
 	"outbox-relay/binlog/internal/wire"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/ddl"
 	"outbox-relay/internal/mysql/dml"
 	"outbox-relay/internal/support/quote"
@@ -168,7 +169,7 @@ func (r *Reader) noteTruncate(st dml.Statement) {
 }
 
 // checksumTable is where pt-table-checksum writes by default.
-var checksumTable = TableName{Schema: "percona", Name: "checksums"}
+var checksumTable = catalog.TableName{Schema: "percona", Name: "checksums"}
 
 // statementOf returns a statement of the open transaction with its text in UTF-8.
 func (r *Reader) statementOf(q event.Query) dml.Statement {
@@ -199,7 +200,7 @@ func (r *Reader) checkStatement(q event.Query, whole bool) error {
 		return nil
 	}
 
-	target := TableName{Schema: w.Schema, Name: w.Table}
+	target := catalog.TableName{Schema: w.Schema, Name: w.Table}
 	risk := r.riskOf(st, w, schemas, whole)
 	if risk == "" {
 		plain, err := r.isPlainTable(target)
@@ -257,7 +258,7 @@ const (
 func (r *Reader) riskOf(st dml.Statement, w dml.Write, schemas [][]byte, whole bool) statementRisk {
 	schema, table := []byte(w.Schema), []byte(w.Table)
 	unexplained := func(s []byte) bool { return !strings.EqualFold(string(s), w.Schema) && !st.Reads(string(s)) }
-	allows := func(t TableName) bool { return t.Matches(schema, table, r.watched.fold) }
+	allows := func(t catalog.TableName) bool { return t.Matches(schema, table, r.watched.fold) }
 	switch watched, variantOf := r.watched.lookUp(schema, table); {
 	case w.Table != "" && (watched != nil || variantOf != nil):
 		return riskWatched
@@ -274,7 +275,7 @@ func (r *Reader) riskOf(st dml.Statement, w dml.Write, schemas [][]byte, whole b
 }
 
 // isPlainTable reports whether, as far as the account can see now, the table has no trigger and is not a view.
-func (r *Reader) isPlainTable(t TableName) (bool, error) {
+func (r *Reader) isPlainTable(t catalog.TableName) (bool, error) {
 	if r.tableChecks.plain[t] {
 		return true, nil
 	}
@@ -298,7 +299,7 @@ func (r *Reader) isPlainTable(t TableName) (bool, error) {
 
 // ignoreStatement counts the statement and warns, but not twice in a row for one transaction and table. The text is
 // never logged: it holds the application's data.
-func (r *Reader) ignoreStatement(target TableName) {
+func (r *Reader) ignoreStatement(target catalog.TableName) {
 	r.metrics.statementsSeen.Inc()
 	this := ignoredWrite{r.current.gtid, target}
 	if r.tableChecks.lastIgnored == this {

@@ -8,6 +8,7 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/binlog/wildcard"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlsession"
 )
 
@@ -15,7 +16,7 @@ import (
 type watched struct {
 	fold     bool // names are case-insensitive: the server's lower_case_table_names is not 0
 	tables   []watchedTable
-	patterns []TableName
+	patterns []catalog.TableName
 	// matched holds the tables seen so far that match patterns, by their names in the binlog.
 	matched map[string]*watchedTable
 	key     []byte // scratch space for a key of matched
@@ -31,7 +32,7 @@ const ignoreCase, matchCase = true, false
 const maxMatched = 2000
 
 type watchedTable struct {
-	name          TableName
+	name          catalog.TableName
 	schema, table []byte
 	// body is the last TABLE_MAP without its table id. columns keeps its identity while body is unchanged, so callers bind
 	// to a table's columns once per definition, not once per transaction.
@@ -39,7 +40,7 @@ type watchedTable struct {
 	columns *event.Table
 }
 
-func newWatched(tables []TableName) watched {
+func newWatched(tables []catalog.TableName) watched {
 	var w watched
 	for _, t := range tables {
 		if t.IsPattern() {
@@ -53,7 +54,7 @@ func newWatched(tables []TableName) watched {
 
 // caseDuplicates returns two watched tables whose names differ only in case. On a server that ignores case, all their
 // rows would get the first one's name.
-func (w *watched) caseDuplicates() (a, b TableName, found bool) {
+func (w *watched) caseDuplicates() (a, b catalog.TableName, found bool) {
 	for i, later := range w.tables {
 		for _, earlier := range w.tables[:i] {
 			if bytes.EqualFold(later.schema, earlier.schema) && bytes.EqualFold(later.table, earlier.table) {
@@ -74,7 +75,7 @@ func (w *watched) find(schema, table []byte) *watchedTable {
 
 // lookUp returns the watched table of that name. If there is none, variantOf is a rule's table or pattern that would
 // match if case were ignored, or nil. It runs for every table map and allocates nothing for an unwatched table.
-func (w *watched) lookUp(schema, table []byte) (found *watchedTable, variantOf *TableName) {
+func (w *watched) lookUp(schema, table []byte) (found *watchedTable, variantOf *catalog.TableName) {
 	for i := range w.tables {
 		t := &w.tables[i]
 		if len(t.table) != len(table) || len(t.schema) != len(schema) {
@@ -138,7 +139,7 @@ func (w *watched) match(schema, table []byte) *watchedTable {
 		if w.matched == nil || len(w.matched) >= maxMatched {
 			w.matched = map[string]*watchedTable{}
 		}
-		name := TableName{Schema: string(schema), Name: string(table)}
+		name := catalog.TableName{Schema: string(schema), Name: string(table)}
 		t = &watchedTable{name: name, schema: []byte(name.Schema), table: []byte(name.Name)}
 		w.matched[string(w.key)] = t
 	}
@@ -152,7 +153,9 @@ func (w *watched) hasSchema(schema []byte) bool {
 			return true
 		}
 	}
-	return slices.ContainsFunc(w.patterns, func(p TableName) bool { return wildcard.Match(p.Schema, schema, ignoreCase) })
+	return slices.ContainsFunc(w.patterns, func(p catalog.TableName) bool {
+		return wildcard.Match(p.Schema, schema, ignoreCase)
+	})
 }
 
 // columnsOf returns the columns that a TABLE_MAP body describes.
@@ -174,25 +177,27 @@ func (w *watched) columnsOf(t *watchedTable, body []byte) (*event.Table, error) 
 
 // unwatchedOutboxes returns o.OtherOutboxes without the watched tables. The result is usually empty, so that skipping
 // the transactions of other tables costs no further comparison of names.
-func unwatchedOutboxes(o *Options) []TableName {
-	return slices.DeleteFunc(slices.Clone(o.OtherOutboxes), func(t TableName) bool { return slices.Contains(o.Tables, t) })
+func unwatchedOutboxes(o *Options) []catalog.TableName {
+	return slices.DeleteFunc(slices.Clone(o.OtherOutboxes), func(t catalog.TableName) bool {
+		return slices.Contains(o.Tables, t)
+	})
 }
 
 // isOtherOutbox reports whether an unwatched table is in Options.OtherOutboxes.
 func (r *Reader) isOtherOutbox(schema, table []byte) bool {
-	return slices.ContainsFunc(r.opts.OtherOutboxes, func(t TableName) bool {
+	return slices.ContainsFunc(r.opts.OtherOutboxes, func(t catalog.TableName) bool {
 		return t.Matches(schema, table, r.watched.fold)
 	})
 }
 
 // RetiredTable is a table or pattern that is no longer watched, and should get no more rows.
 type RetiredTable struct {
-	Name TableName
+	Name catalog.TableName
 	// Passed is called for an insert into the table, whose rows the Reader skips. The call precedes the return of that
 	// transaction from Next, and must not block.
 	Passed func()
 	// Inserted, if set, is called instead of Passed, with the name of the table.
-	Inserted func(TableName)
+	Inserted func(catalog.TableName)
 	// Except, if not nil, has the transactions whose inserts are not reported.
 	Except *gtid.Set
 }
@@ -218,7 +223,7 @@ func (r *Reader) retired(schema, table []byte) *RetiredTable {
 			if t.Inserted == nil {
 				return t
 			}
-			name := TableName{Schema: string(schema), Name: string(table)}
+			name := catalog.TableName{Schema: string(schema), Name: string(table)}
 			return &RetiredTable{Name: name, Passed: func() { t.Inserted(name) }}
 		}
 	}

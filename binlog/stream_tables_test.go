@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/testkit/fakemysql"
 )
 
@@ -20,7 +21,7 @@ func TestTablesOfAPatternAreTaken(t *testing.T) {
 	defer cancel()
 	source := &fakemysql.Source{Streams: [][]byte{s.bytes()}, Ended: cancel}
 	o := fakeOptions(source)
-	o.Tables = []binlog.TableName{{Schema: "%", Name: "out_%"}}
+	o.Tables = []catalog.TableName{{Schema: "%", Name: "out_%"}}
 	r, err := binlog.New(o)
 	if err != nil {
 		t.Fatal(err)

@@ -6,6 +6,7 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/binlog/wildcard"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/servercheck"
 	"outbox-relay/internal/mysql/sqlname"
@@ -27,16 +28,16 @@ type tableCheckState struct {
 // ignoredWrite identifies a warning about an ignored statement.
 type ignoredWrite struct {
 	gtid   gtid.GTID
-	target TableName
+	target catalog.TableName
 }
 
 // schemaChanged clears the cached facts about tables.
 func (g *tableCheckState) schemaChanged() { g.distinct, g.plain = nil, nil }
 
 // tableSet caches a fact about at most maxMatched tables.
-type tableSet map[TableName]bool
+type tableSet map[catalog.TableName]bool
 
-func (s *tableSet) add(t TableName) {
+func (s *tableSet) add(t catalog.TableName) {
 	if *s == nil || len(*s) >= maxMatched {
 		*s = tableSet{}
 	}
@@ -44,7 +45,7 @@ func (s *tableSet) add(t TableName) {
 }
 
 // lookUpTable runs query on a new connection to the server being read.
-func (r *Reader) lookUpTable(table TableName, query func(*Conn) (bool, error)) (yes bool, err error) {
+func (r *Reader) lookUpTable(table catalog.TableName, query func(*Conn) (bool, error)) (yes bool, err error) {
 	r.opts.BeforeWait()
 	err = mysqlconn.With(r.ctx, r.dump.conn.login(), func(c *mysqlconn.Conn) (err error) {
 		yes, err = query((*Conn)(c))
@@ -59,7 +60,7 @@ func (r *Reader) lookUpTable(table TableName, query func(*Conn) (bool, error)) (
 // caseVariant is an unwatched table of the current statement whose name differs from a rule's only in case.
 type caseVariant struct {
 	id         uint64
-	name, rule TableName
+	name, rule catalog.TableName
 }
 
 // checkCase is called for an insert into an unwatched table. It halts if the table's name differs from a rule's only in
@@ -98,7 +99,7 @@ func (r *Reader) checkCase(id uint64) error {
 }
 
 // exact returns the variant's name with the rule's spelling in the parts that differ. It may be a pattern.
-func (v caseVariant) exact() TableName {
+func (v caseVariant) exact() catalog.TableName {
 	exact := v.name
 	if !wildcard.Match(v.rule.Schema, v.name.Schema, matchCase) {
 		exact.Schema = v.rule.Schema
@@ -110,16 +111,16 @@ func (v caseVariant) exact() TableName {
 }
 
 // watchedExists reports whether there is evidence of a watched table with that name or pattern.
-func (r *Reader) watchedExists(c *Conn, name TableName) (bool, error) {
+func (r *Reader) watchedExists(c *Conn, name catalog.TableName) (bool, error) {
 	if name.IsPattern() {
 		tables, err := c.MatchingTables(r.ctx, lookupTimeout, name, matchCase)
 		return len(tables) > 0, err
 	}
 	open := "SELECT 1 FROM " + sqlname.Quote(name.Schema) + "." + sqlname.Quote(name.Name) + " LIMIT 0"
 	switch _, err := c.Rows(r.ctx, lookupTimeout, open); {
-	case TableMissing(err):
+	case mysqlconn.TableMissing(err):
 		return false, nil
-	case TableDenied(err): // whether or not the table exists, so only an earlier table map can show it
+	case mysqlconn.TableDenied(err): // whether or not the table exists, so only an earlier table map can show it
 		t := r.watched.find([]byte(name.Schema), []byte(name.Name))
 		return t != nil && t.columns != nil, nil
 	default:

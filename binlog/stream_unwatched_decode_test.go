@@ -17,6 +17,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/testkit/sandbox"
 )
 
@@ -66,7 +67,9 @@ func compareUnwatchedEvents(t testing.TB, rounds int) float64 {
 		theirs = append(theirs, took)
 		var steps func() int
 		took, allocs := passes(t, events, func() func([]byte) error {
-			take, count, err := binlog.Events(binlog.TableName{Schema: "f", Name: "outbox"}, binlog.TableName{Schema: "f%", Name: "outbox_%"})
+			take, count, err := binlog.Events(catalog.TableName{Schema: "f", Name: "outbox"}, catalog.TableName{
+				Schema: "f%", Name: "outbox_%",
+			})
 			if err != nil {
 				t.Fatal(err)
 			}

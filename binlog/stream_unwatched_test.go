@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/testkit/fakemysql"
 	"outbox-relay/internal/testkit/instructions"
 )
@@ -32,7 +33,9 @@ func readForeign(tb testing.TB, stream []byte) {
 	defer cancel()
 	source := &fakemysql.Source{Streams: [][]byte{stream}, Ended: cancel}
 	o := fakeOptions(source)
-	o.Tables = append(o.Tables, binlog.TableName{Schema: "%", Name: "outbox_%"}, binlog.TableName{Schema: fakeDatabase + "%", Name: "o%"})
+	o.Tables = append(o.Tables, catalog.TableName{Schema: "%", Name: "outbox_%"}, catalog.TableName{
+		Schema: fakeDatabase + "%", Name: "o%",
+	})
 	r, err := binlog.New(o)
 	if err != nil {
 		tb.Fatal(err)

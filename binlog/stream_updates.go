@@ -10,6 +10,7 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/binlog/internal/rowbuf"
 	"outbox-relay/binlog/internal/wire"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/ddl"
 )
 
@@ -152,7 +153,7 @@ func (r *Reader) describeUpdated(t *event.Table) (*event.Table, *rowbuf.Conversi
 
 // knows reports whether the remembered layout fits a table map.
 func (c *columnTracker) knows(t *event.Table) bool {
-	_, mismatch := c.Current(c.key(TableName{Schema: t.Schema, Name: t.Name})).Verify(t)
+	_, mismatch := c.Current(c.key(catalog.TableName{Schema: t.Schema, Name: t.Name})).Verify(t)
 	return mismatch == nil
 }
 

@@ -10,6 +10,7 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/binlog/internal/wire"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/problem/loss"
 )
 
@@ -124,7 +125,7 @@ func TestTheExtraNumbersOfAPrepareWaitForItsEnd(t *testing.T) {
 
 func TestAnUnknownBranchIsALossOnlyIfATableIsWatched(t *testing.T) {
 	t.Parallel()
-	for want, tables := range [][]TableName{nil, {{Schema: "app", Name: "o"}}} {
+	for want, tables := range [][]catalog.TableName{nil, {{Schema: "app", Name: "o"}}} {
 		losses := 0
 		r := newXAReader(t, Options{Tables: tables, SkipUnknownXA: true, Lost: func(loss.Loss) { losses++ }})
 		r.begin(1, 1)
@@ -148,7 +149,7 @@ func TestAnUnknownBranchIsReportedOnceAlthoughItsSuccessorIsReadAgain(t *testing
 	t.Parallel()
 	losses := 0
 	r := newXAReader(t, Options{
-		Tables: []TableName{{Schema: "app", Name: "o"}}, SpoolLimit: 1 << 10, SpoolDir: t.TempDir(),
+		Tables: []catalog.TableName{{Schema: "app", Name: "o"}}, SpoolLimit: 1 << 10, SpoolDir: t.TempDir(),
 		SkipUnknownXA: true, Lost: func(loss.Loss) { losses++ },
 	})
 	for _, step := range []struct {

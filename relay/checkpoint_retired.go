@@ -8,6 +8,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/table/gaps"
 	"outbox-relay/router"
@@ -54,8 +55,8 @@ func (t *retiredTables) forSource() (tables []binlog.RetiredTable) {
 	for _, retired := range t.list() {
 		if name, err := router.ParseTableName(retired); err == nil {
 			tables = append(tables, binlog.RetiredTable{
-				Name: binlog.TableName(name), Except: t.accounted,
-				Inserted: func(table binlog.TableName) { t.reportInsert(retired, table) },
+				Name: catalog.TableName(name), Except: t.accounted,
+				Inserted: func(table catalog.TableName) { t.reportInsert(retired, table) },
 			})
 		}
 	}
@@ -64,7 +65,7 @@ func (t *retiredTables) forSource() (tables []binlog.RetiredTable) {
 
 // reportInsert records a possible loss for the retired table or pattern that matches table, unless another source
 // publishes that table.
-func (t *retiredTables) reportInsert(retired string, table binlog.TableName) {
+func (t *retiredTables) reportInsert(retired string, table catalog.TableName) {
 	if slices.Contains(t.list(), retired) && !t.opts.isPublished(router.TableName(table).String()) {
 		t.recordLoss(gaps.Unwatched(t.since, retired)) // first, so that every checkpoint has the table or its loss
 		t.forget(retired)

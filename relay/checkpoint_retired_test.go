@@ -5,9 +5,9 @@ import (
 	"testing"
 	"time"
 
-	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/problem/loss"
 )
 
@@ -53,7 +53,7 @@ func TestTheFirstInsertIntoARetiredTableIsAPossibleLoss(t *testing.T) {
 		})
 		hooks := tables.forSource()
 		for _, i := range c.inserts {
-			hooks[i.retired].Inserted(binlog.TableName{Schema: i.schema, Name: "o"})
+			hooks[i.retired].Inserted(catalog.TableName{Schema: i.schema, Name: "o"})
 		}
 
 		if fmt.Sprint(losses) != c.losses || fmt.Sprint(tables.list()) != c.retired {
@@ -71,7 +71,7 @@ func TestTheReaderIsToldWhichInsertsToReport(t *testing.T) {
 	stored := &checkpoint.Checkpoint{Retired: []string{"no name", "app.o"}}
 	for stall, except := range map[*checkpoint.Stalled]*gtid.Set{nil: nil, stall: stall.Through} {
 		hooks := newRetiredTables(stored, stall, nil, nil).forSource()
-		if len(hooks) != 1 || hooks[0].Name != (binlog.TableName{Schema: "app", Name: "o"}) || hooks[0].Except != except {
+		if len(hooks) != 1 || hooks[0].Name != (catalog.TableName{Schema: "app", Name: "o"}) || hooks[0].Except != except {
 			t.Errorf("with the stall %v, the reader gets %+v", stall, hooks)
 		}
 	}

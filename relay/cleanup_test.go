@@ -19,6 +19,7 @@ import (
 	"outbox-relay/internal/cleanup"
 	"outbox-relay/internal/cleanup/afterpublish"
 	"outbox-relay/internal/kafka/stall"
+	"outbox-relay/internal/mysql/lease"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/table/pendingrows"
@@ -29,10 +30,10 @@ import (
 // steadyLease reports a state that only the test changes.
 type steadyLease struct {
 	Lease
-	state LeaseState
+	state lease.State
 }
 
-func (l *steadyLease) State() LeaseState { return l.state }
+func (l *steadyLease) State() lease.State { return l.state }
 
 // idleSource is connected, and returns no transactions.
 type idleSource struct {
@@ -92,7 +93,7 @@ func newIdleSession(t *testing.T) *idleSession {
 	}
 	r := &Relay{history: new(history), log: slog.New(slog.DiscardHandler)}
 	r.opts = Options{
-		Router: routes, Logger: r.log, MaxInFlight: 10, Lease: &steadyLease{state: LeaseState{Held: true, Term: 1}},
+		Router: routes, Logger: r.log, MaxInFlight: 10, Lease: &steadyLease{state: lease.State{Held: true, Term: 1}},
 	}
 	r.halts = haltState{opts: &r.opts, relay: r, requested: make(chan struct{})}
 	r.metrics = newMetrics(r, prometheus.NewRegistry())

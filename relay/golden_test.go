@@ -13,6 +13,7 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/mysql/catalog"
+	"outbox-relay/internal/mysql/lease"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
@@ -131,17 +132,17 @@ func outageSamples(s *golden.Section) {
 	s.Sample("Paused", func(tr *golden.Trouble) { tr.Do = pause })
 	s.Sample("Paused for most of the binlog retention", func(tr *golden.Trouble) {
 		tr.Do, tr.Lasts = pause, 40*time.Minute
-		tr.Options.Distance = func(context.Context, binlog.Login, binlog.Place) (binlog.Kept, error) {
+		tr.Options.Distance = func(context.Context, mysqlconn.Login, binlog.Place) (binlog.Kept, error) {
 			return binlog.Kept{Retention: time.Hour}, nil
 		}
 	})
 
 	s.Sample("A standby has no rule for a table", func(tr *golden.Trouble) {
-		tr.Lease = relay.LeaseState{Other: true}
+		tr.Lease = lease.State{Other: true}
 		tr.Options.PeekTables = func(context.Context) ([]string, error) { return []string{"shop.invoices"}, nil }
 	})
 	s.Sample("A standby has no checkpoint", func(tr *golden.Trouble) {
-		tr.Lease, tr.Options.SharedStore = relay.LeaseState{Other: true}, false
+		tr.Lease, tr.Options.SharedStore = lease.State{Other: true}, false
 		tr.Options.PeekCheckpoint = func(context.Context) error { return checkpoint.ErrNotFound }
 	})
 }

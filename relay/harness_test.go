@@ -14,6 +14,8 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/mysql/lease"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/relay"
 	"outbox-relay/router"
 )
@@ -26,7 +28,7 @@ const interval = time.Second
 type rig struct {
 	t       *testing.T
 	options relay.Options
-	lease   *lease
+	lease   *scriptedLease
 	place   *place
 	source  *source
 	sink    *sink
@@ -120,19 +122,19 @@ func set(t *testing.T, text string) *gtid.Set {
 	return s
 }
 
-// lease is a scripted relay.Lease: it is what the test says, while it runs.
-type lease struct {
+// scriptedLease is a scripted relay.Lease: it is what the test says, while it runs.
+type scriptedLease struct {
 	mu      sync.Mutex
-	state   relay.LeaseState
+	state   lease.State
 	changed chan struct{}
 	running int
 	runs    int
 	give    bool // hold it as soon as Run begins
 }
 
-func newLease() *lease { return &lease{changed: make(chan struct{}), give: true} }
+func newLease() *scriptedLease { return &scriptedLease{changed: make(chan struct{}), give: true} }
 
-func (l *lease) Run(ctx context.Context) error {
+func (l *scriptedLease) Run(ctx context.Context) error {
 	l.mu.Lock()
 	l.running++
 	l.runs++
@@ -142,26 +144,26 @@ func (l *lease) Run(ctx context.Context) error {
 		l.win()
 	}
 	<-ctx.Done()
-	l.set(func(s *relay.LeaseState) { *s = relay.LeaseState{Term: s.Term} })
+	l.set(func(s *lease.State) { *s = lease.State{Term: s.Term} })
 	l.mu.Lock()
 	l.running--
 	l.mu.Unlock()
 	return nil
 }
 
-func (l *lease) State() relay.LeaseState {
+func (l *scriptedLease) State() lease.State {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.state
 }
 
-func (l *lease) Changed() <-chan struct{} {
+func (l *scriptedLease) Changed() <-chan struct{} {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.changed
 }
 
-func (l *lease) set(f func(*relay.LeaseState)) {
+func (l *scriptedLease) set(f func(*lease.State)) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	f(&l.state)
@@ -169,18 +171,18 @@ func (l *lease) set(f func(*relay.LeaseState)) {
 	l.changed = make(chan struct{})
 }
 
-func (l *lease) win() {
-	l.set(func(s *relay.LeaseState) { *s = relay.LeaseState{Held: true, Term: s.Term + 1} })
+func (l *scriptedLease) win() {
+	l.set(func(s *lease.State) { *s = lease.State{Held: true, Term: s.Term + 1} })
 }
 
-func (l *lease) lose() { l.set(func(s *relay.LeaseState) { s.Held = false }) }
+func (l *scriptedLease) lose() { l.set(func(s *lease.State) { s.Held = false }) }
 
-func (l *lease) loseToOther() {
-	l.set(func(s *relay.LeaseState) { s.Held, s.Other = false, true })
+func (l *scriptedLease) loseToOther() {
+	l.set(func(s *lease.State) { s.Held, s.Other = false, true })
 }
 
 // runsNow tells how many Run are under way and how many there were.
-func (l *lease) runsNow() (running, runs int) {
+func (l *scriptedLease) runsNow() (running, runs int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.running, l.runs
@@ -353,7 +355,7 @@ func (s *source) Status() binlog.Status {
 		return *status
 	}
 	since := time.Now().Add(-time.Second)
-	return binlog.Status{Connected: !s.away.Load(), Address: s.at, Login: binlog.Login{Address: s.at}, Since: since}
+	return binlog.Status{Connected: !s.away.Load(), Address: s.at, Login: mysqlconn.Login{Address: s.at}, Since: since}
 }
 
 func (s *source) Source() (*binlog.Server, string, uint64) { return nil, "", 0 }

@@ -8,6 +8,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/problem/loss"
 )
 
@@ -80,13 +81,13 @@ type SourceHooks struct {
 	// SchemaChanged, CatchUps and RenamedTo are those of binlog.Options.
 	SchemaChanged func(binlog.SchemaChange)
 	CatchUps      []binlog.CatchUp
-	RenamedTo     func(binlog.TableName) binlog.TableName
+	RenamedTo     func(catalog.TableName) catalog.TableName
 	// Former are tables to watch besides those of the rules, which have had these names.
-	Former []binlog.TableName
+	Former []catalog.TableName
 	// OtherOutboxes is binlog.Options.OtherOutboxes.
-	OtherOutboxes []binlog.TableName
+	OtherOutboxes []catalog.TableName
 	// Only, if it is set and has a rule, is watched instead of all others.
-	Only binlog.TableName
+	Only catalog.TableName
 	// WatchUpdates is binlog.Options.WatchUpdates. Only the goroutine that calls Next may use it.
 	WatchUpdates func() binlog.UpdateWatch
 }

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/support/backoff"
 )
 
@@ -60,7 +61,7 @@ func (r *sourceRetry) recovered() {
 
 // loginFailed reports whether err is a failure to connect or log in, other than one that halts the relay.
 func loginFailed(err error) bool {
-	return errors.As(err, new(*binlog.ConnectError)) && !errors.As(err, new(*binlog.SourceError))
+	return errors.As(err, new(*mysqlconn.ConnectError)) && !errors.As(err, new(*binlog.SourceError))
 }
 
 // awaitLogin waits before an input tries again. An input gives up if its first login is refused, because a new process

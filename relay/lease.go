@@ -27,19 +27,10 @@ type Lease interface {
 	Run(ctx context.Context) error
 	// State returns the current state. It must be cheap, because it is called before every request to Kafka and every
 	// save.
-	State() LeaseState
+	State() lease.State
 	// Changed returns a channel that is closed at the next change of state.
 	Changed() <-chan struct{}
 }
-
-// LeaseState is the state of a lease at one moment.
-type LeaseState = lease.State
-
-// LeaseOptions say where the lock of a relay is.
-type LeaseOptions = lease.Options
-
-// NewMySQLLease returns the lease of a relay on its source. It connects in Run.
-func NewMySQLLease(o LeaseOptions) Lease { return lease.New(o) }
 
 // firstSaveWait is how long a shared store may stay empty under another leader, as when a pair starts together.
 const firstSaveWait = 10 * time.Second
@@ -87,7 +78,7 @@ func (r *Relay) awaitFirstSave(ctx context.Context, peek func(context.Context) e
 }
 
 // describeStandby adds to the probe's result what else would keep a standby from publishing.
-func (r *Relay) describeStandby(st *Status, lease LeaseState, list *problemCollector) {
+func (r *Relay) describeStandby(st *Status, lease lease.State, list *problemCollector) {
 	if peeked := r.opts.Wiring.Peeked; peeked != nil {
 		st.Checkpoint.LastSavedBy, st.Checkpoint.LastSavedAt = peeked()
 	}

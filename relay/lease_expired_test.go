@@ -10,13 +10,14 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/mysql/lease"
 	"outbox-relay/internal/problem"
 	"outbox-relay/relay"
 )
 
 // lapsed is a lease that was last renewed at a fixed time.
 type lapsed struct {
-	*lease
+	*scriptedLease
 	renewed time.Time
 }
 
@@ -34,7 +35,7 @@ func TestAnInstanceWithoutItsLeaseSaysThatAStandbyMayHaveTakenOver(t *testing.T)
 				}
 
 				after(8 * time.Second)
-				g.lease.set(func(s *relay.LeaseState) { s.Held, s.Err = false, errors.New("no response") })
+				g.lease.set(func(s *lease.State) { s.Held, s.Err = false, errors.New("no response") })
 				after(time.Minute)
 				st := g.relay.Status()
 				if st.Role != relay.RoleActive || st.LeaseExpiredAt.IsZero() == shared || len(st.Problems) != 1 {

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"outbox-relay/internal/mysql/lease"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/wiring"
 )
@@ -158,7 +159,7 @@ func (m *healthMonitor) isOffered(ctx context.Context) bool {
 
 // reasonToYield returns an error if this instance is the leader and cannot publish, while a standby offers to take
 // over. It may run the probe and the check to find that out, and so blocks for the network.
-func (m *healthMonitor) reasonToYield(ctx context.Context, lease LeaseState) error {
+func (m *healthMonitor) reasonToYield(ctx context.Context, lease lease.State) error {
 	if !lease.Held {
 		return nil
 	}

@@ -17,20 +17,22 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/kafka/stall"
+	"outbox-relay/internal/mysql/lease"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/wiring"
 	"outbox-relay/relay"
 )
 
 // peers is a lease that also scripts the standbys' offers and the probe.
 type peers struct {
-	*lease
+	*scriptedLease
 	offering, offered, broken atomic.Bool
 	oneBrokerLost             atomic.Bool
 	probeTakes                atomic.Int64 // a time.Duration, for a probe that fails
 }
 
 func withPeers(g *rig) *peers {
-	p := &peers{lease: g.lease}
+	p := &peers{scriptedLease: g.lease}
 	g.options.Lease = p
 	g.options.Probe = func(context.Context) error {
 		switch {
@@ -93,7 +95,7 @@ func TestAnActiveRelayYieldsOnlyToAStandbyThatWouldDoBetter(t *testing.T) {
 					g.sink.stats.Stalled = []string{"stalled"}
 				}
 				g.start()
-				g.lease.set(func(*relay.LeaseState) { g.lease.give = false })
+				g.lease.set(func(*lease.State) { g.lease.give = false })
 				after(time.Hour)
 				if held := g.relay.Status().LeaseHeld; held == c.yields {
 					t.Errorf("lease held: %t", held)
@@ -116,7 +118,7 @@ func TestADenialMovesTheLeaseOnlyAfterTheStandbyHasTestedForIt(t *testing.T) {
 				p.offered.Store(true)
 				g.sink.stats.Stalled = []string{"stalled"}
 				g.start()
-				g.lease.set(func(*relay.LeaseState) { g.lease.give = false })
+				g.lease.set(func(*lease.State) { g.lease.give = false })
 
 				after(testedEvery + g.options.Heartbeat)
 				p.offered.Store(!standbyIsDenied)
@@ -168,7 +170,7 @@ func TestAStandbysProblemKeepsItsTimeAndLastsWhileItRequestsTheLease(t *testing.
 		began := time.Now()
 		g.start()
 		after(time.Minute)
-		g.lease.set(func(s *relay.LeaseState) { s.Other = false })
+		g.lease.set(func(s *lease.State) { s.Other = false })
 		after(time.Second)
 
 		if list := g.relay.Status().Problems; len(list) != 1 || !list[0].Since.Equal(began) {
@@ -218,7 +220,7 @@ func TestTheLeaseMovesPromptlyAndOnlyIfNothingHasChanged(t *testing.T) {
 					p.probeTakes.Store(int64(probeTakes))
 					p.offered.Store(true)
 					g.start()
-					g.lease.set(func(*relay.LeaseState) { g.lease.give = false })
+					g.lease.set(func(*lease.State) { g.lease.give = false })
 
 					after(100 * time.Millisecond)
 					p.oneBrokerLost.Store(true)
@@ -254,13 +256,13 @@ func TestARelayWithTheOnlyCopyOfRowsDoesNotYieldAndSaysSoAtAStop(t *testing.T) {
 					_, err := open(h, r)
 					return stalledLedger{ledger: l}, err
 				}
-				g.options.Purged = func(context.Context, binlog.Login, *gtid.Set) (*gtid.Set, error) {
+				g.options.Purged = func(context.Context, mysqlconn.Login, *gtid.Set) (*gtid.Set, error) {
 					return set(t, uuid+purged), nil
 				}
 				g.options.Logger, g.source.at = slog.New(slog.NewTextHandler(log, nil)), "db1:3306"
 				l.stats.Stalled = []string{"stalled"}
 				g.start()
-				g.lease.set(func(*relay.LeaseState) { g.lease.give = false })
+				g.lease.set(func(*lease.State) { g.lease.give = false })
 				l.mu.Lock()
 				l.held = make(chan struct{})
 				l.mu.Unlock()

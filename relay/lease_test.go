@@ -7,7 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/lease"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/relay"
 )
@@ -46,13 +47,13 @@ func TestAHolderWhoseConnectionEndsStopsAtOnce(t *testing.T) {
 			proxy.Refuse(true)
 			elapsed := sandbox.Stopwatch()
 			end(t, proxy, "outbox-relay/"+relayName)
-			waitLease(t, holder, func(s relay.LeaseState) bool { return !s.Held })
+			waitLease(t, holder, func(s lease.State) bool { return !s.Held })
 			if took := elapsed(); took > 1500*time.Millisecond {
 				t.Errorf("the holder believed in the lock for %v after the end of its connection", took)
 			}
-			waitLease(t, next, func(s relay.LeaseState) bool { return s.Held })
+			waitLease(t, next, func(s lease.State) bool { return s.Held })
 			proxy.Refuse(false)
-			waitLease(t, holder, func(s relay.LeaseState) bool { return s.Other })
+			waitLease(t, holder, func(s lease.State) bool { return s.Other })
 		})
 	}
 }
@@ -60,14 +61,16 @@ func TestAHolderWhoseConnectionEndsStopsAtOnce(t *testing.T) {
 // runLease runs a lease until the end of the test, and returns when it is held or another one was seen holding it.
 func runLease(t *testing.T, address, name string) relay.Lease {
 	t.Helper()
-	return runLeaseOf(t, relay.LeaseOptions{Name: name, Addresses: []string{address}})
+	return runLeaseOf(t, lease.Options{Name: name, Addresses: []string{address}})
 }
 
-func runLeaseOf(t *testing.T, o relay.LeaseOptions) relay.Lease {
+func runLeaseOf(t *testing.T, o lease.Options) relay.Lease {
 	t.Helper()
-	o.Login = binlog.Login{User: "relay", Password: func(context.Context) (string, error) { return "relay", nil }, Program: "lease"}
+	o.Login = mysqlconn.Login{
+		User: "relay", Password: func(context.Context) (string, error) { return "relay", nil }, Program: "lease",
+	}
 	o.Logger = slog.New(slog.DiscardHandler)
-	l := relay.NewMySQLLease(o)
+	l := lease.New(o)
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
 	go func() { done <- l.Run(ctx) }() // ended below
@@ -77,11 +80,11 @@ func runLeaseOf(t *testing.T, o relay.LeaseOptions) relay.Lease {
 			t.Error(err)
 		}
 	})
-	waitLease(t, l, func(s relay.LeaseState) bool { return s.Held || s.Other })
+	waitLease(t, l, func(s lease.State) bool { return s.Held || s.Other })
 	return l
 }
 
-func waitLease(t *testing.T, l relay.Lease, ok func(relay.LeaseState) bool) relay.LeaseState {
+func waitLease(t *testing.T, l relay.Lease, ok func(lease.State) bool) lease.State {
 	t.Helper()
 	timeout := time.After(time.Minute) // for what hangs
 	for {
@@ -112,7 +115,7 @@ func TestTheLockOfReadersOfThePrimaryIsOnThePrimary(t *testing.T) {
 		}
 	}
 	do(blue, "SET GLOBAL read_only = ON")
-	l := runLeaseOf(t, relay.LeaseOptions{Name: "primary", Addresses: []string{blue.Addr(), green.Addr()}, Primary: true})
+	l := runLeaseOf(t, lease.Options{Name: "primary", Addresses: []string{blue.Addr(), green.Addr()}, Primary: true})
 	on := func(m *sandbox.MySQL) bool {
 		var held bool
 		if err := m.DB(t, "").QueryRowContext(t.Context(), "SELECT IS_USED_LOCK('outbox-relay/primary') IS NOT NULL").Scan(&held); err != nil {
@@ -124,9 +127,9 @@ func TestTheLockOfReadersOfThePrimaryIsOnThePrimary(t *testing.T) {
 		t.Error("the lock is not on the server that takes writes")
 	}
 	do(green, "SET GLOBAL read_only = ON")
-	waitLease(t, l, func(s relay.LeaseState) bool { return !s.Held })
+	waitLease(t, l, func(s lease.State) bool { return !s.Held })
 	do(blue, "SET GLOBAL read_only = OFF")
-	waitLease(t, l, func(s relay.LeaseState) bool { return s.Held })
+	waitLease(t, l, func(s lease.State) bool { return s.Held })
 	if !on(blue) || on(green) {
 		t.Error("the lock did not move with the role")
 	}
@@ -144,27 +147,27 @@ func TestAnInstanceThatYieldedMeetsTheNewLeaderOnItsServer(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			first := sandbox.RunProxy(t, a.Addr())
 			first.Refuse(server == b)
-			l := relay.NewMySQLLease(relay.LeaseOptions{
+			l := lease.New(lease.Options{
 				Name: name, Addresses: []string{first.Addr(), b.Addr()},
-				Login: binlog.Login{User: "root", Timeout: time.Minute}, Logger: slog.New(slog.DiscardHandler),
+				Login: mysqlconn.Login{User: "root", Timeout: time.Minute}, Logger: slog.New(slog.DiscardHandler),
 			})
 			var wg sync.WaitGroup
 			t.Cleanup(wg.Wait)
 			ctx, yield := context.WithCancel(t.Context())
 			wg.Go(func() { _ = l.Run(ctx) })
-			waitLease(t, l, func(s relay.LeaseState) bool { return s.Held })
+			waitLease(t, l, func(s lease.State) bool { return s.Held })
 			yield()
 			wg.Wait()
 			leader := runLease(t, server.Addr(), name)
-			waitLease(t, leader, func(s relay.LeaseState) bool { return s.Held })
+			waitLease(t, leader, func(s lease.State) bool { return s.Held })
 			first.Refuse(false)
 
 			wg.Go(func() { _ = l.Run(t.Context()) })
-			if waitLease(t, l, func(s relay.LeaseState) bool { return s.Held || s.Other }).Held {
+			if waitLease(t, l, func(s lease.State) bool { return s.Held || s.Other }).Held {
 				t.Fatal("both instances hold a lease")
 			}
-			wg.Go(func() { l.(registry).Offer(t.Context()) })
-			waitLease(t, leader, func(relay.LeaseState) bool { return leader.(registry).Offered(t.Context()) })
+			wg.Go(func() { l.Offer(t.Context()) })
+			waitLease(t, leader, func(lease.State) bool { return leader.(registry).Offered(t.Context()) })
 		})
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/cleanup/afterpublish"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/table/pendingrows"
@@ -54,7 +55,7 @@ type Options struct {
 	PoisonPolicy func(rule int) PoisonPolicy
 	// Distance reports the binlog retention headroom of a place on server. If the reader has not tried any server,
 	// server has no address, and Distance must find the place's server itself. If nil, the headroom is not monitored.
-	Distance func(ctx context.Context, server binlog.Login, at binlog.Place) (binlog.Kept, error)
+	Distance func(ctx context.Context, server mysqlconn.Login, at binlog.Place) (binlog.Kept, error)
 
 	SaveInterval  time.Duration
 	Heartbeat     time.Duration // of the source; after three without contact the relay is not ready
@@ -138,7 +139,7 @@ type Options struct {
 	Isolation *Isolation
 	// Purged returns the transactions that neither a server nor its archive has. It may leave out those of from. It may
 	// block until ctx ends. If it is nil, the rows that wait for stalled topics are assumed to be readable again.
-	Purged func(ctx context.Context, server binlog.Login, from *gtid.Set) (*gtid.Set, error)
+	Purged func(ctx context.Context, server mysqlconn.Login, from *gtid.Set) (*gtid.Set, error)
 	// Check compares the configuration with the servers and the stored checkpoint, without writing or fencing. A standby
 	// is ready only while it finds no obstacle. It runs every CheckInterval, and sooner after a failure. It needs Probe,
 	// and may be nil.

@@ -13,6 +13,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/kafka/hold"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/quote"
@@ -46,11 +47,11 @@ type headroomWatch struct {
 	held         *hold.Ledger        // has the held rows of stalled topics
 	sourceStatus func() binlog.Status
 
-	mu          sync.Mutex   // guards the fields below
-	kept        binlog.Kept  // the result of the last successful query
-	keptIsKnown bool         // whether a query has succeeded in this session
-	login       binlog.Login // the address and credentials of the server that was connected last
-	serverUUID  string       // the UUID of that server
+	mu          sync.Mutex      // guards the fields below
+	kept        binlog.Kept     // the result of the last successful query
+	keptIsKnown bool            // whether a query has succeeded in this session
+	login       mysqlconn.Login // the address and credentials of the server that was connected last
+	serverUUID  string          // the UUID of that server
 }
 
 // retention returns how long the source keeps its binlogs, or 0 if that is unknown.
@@ -70,7 +71,7 @@ func (w *headroomWatch) isKnown() bool {
 // rememberServer remembers the server in src, the binlog reader's current status, if the reader is connected. It
 // returns the login and the UUID of the server that was connected last. The results are empty if no call in this
 // session has seen the reader connected.
-func (w *headroomWatch) rememberServer(src binlog.Status) (login binlog.Login, uuid string) {
+func (w *headroomWatch) rememberServer(src binlog.Status) (login mysqlconn.Login, uuid string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if src.Connected {

@@ -13,6 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/relay"
 )
 
@@ -30,7 +31,7 @@ func (k *keeps) say(kept binlog.Kept, err error) {
 	k.kept, k.err = kept, err
 }
 
-func (k *keeps) distance(context.Context, binlog.Login, binlog.Place) (binlog.Kept, error) {
+func (k *keeps) distance(context.Context, mysqlconn.Login, binlog.Place) (binlog.Kept, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.asks++

@@ -12,6 +12,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/mysql/lease"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/relay"
 )
@@ -99,7 +100,7 @@ func TestADismissalWhileTheRelayStarts(t *testing.T) {
 						g.place.with(func() { g.place.fail = nil })
 					}
 					if c.leaseLost {
-						g.lease.set(func(*relay.LeaseState) { g.lease.give = false }) // the other instance keeps the lease
+						g.lease.set(func(*lease.State) { g.lease.give = false }) // the other instance keeps the lease
 						g.lease.loseToOther()
 					}
 				})

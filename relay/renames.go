@@ -8,6 +8,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/ddl"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/problem/stored"
@@ -50,10 +51,10 @@ type sessionRenames struct{ session *session }
 
 // RenamedTo returns the table's new name. awaited means that the rules already use that name, but the relay has not
 // read the RENAME TABLE yet.
-func (r sessionRenames) RenamedTo(table binlog.TableName) (now binlog.TableName, awaited bool) {
+func (r sessionRenames) RenamedTo(table catalog.TableName) (now catalog.TableName, awaited bool) {
 	if h := r.session.opts.RuleHistory; h != nil {
 		if to, awaited := h.Awaited[router.TableName(table)]; awaited {
-			return binlog.TableName(to), true
+			return catalog.TableName(to), true
 		}
 	}
 	return r.session.saver.rules.Renames().RenamedTo(table), false
@@ -86,18 +87,20 @@ func (s *session) straysForSource() (tables []binlog.RetiredTable) {
 	for _, t := range rules.Renames().Strays(s.opts.Tables) {
 		// An awaited table has a rule for its new name already. Written means that an INSERT was reported before.
 		if _, awaited := s.opts.RuleHistory.Awaited[t.From]; !awaited && !t.Written {
-			tables = append(tables, binlog.RetiredTable{Name: binlog.TableName(t.To), Passed: func() { rules.NoteInsert(t.To) }})
+			tables = append(tables, binlog.RetiredTable{
+				Name: catalog.TableName(t.To), Passed: func() { rules.NoteInsert(t.To) },
+			})
 		}
 	}
 	for _, pattern := range rules.Renames().Vacated {
-		tables = append(tables, binlog.RetiredTable{Name: binlog.TableName(pattern), Inserted: s.noteVacatedInsert})
+		tables = append(tables, binlog.RetiredTable{Name: catalog.TableName(pattern), Inserted: s.noteVacatedInsert})
 	}
 	return tables
 }
 
 // noteVacatedInsert records a table of a vacated pattern as a stray, because the table has received a row. Its
 // unpublished rows begin after the tracker's position.
-func (s *session) noteVacatedInsert(table binlog.TableName) {
+func (s *session) noteVacatedInsert(table catalog.TableName) {
 	p := s.tracker.Position()
 	// Until the session has finished a transaction, the tracker has no commit time. The position is then still that of
 	// the loaded checkpoint, whose commit time is retired.since. If that is unknown too, max turns the zero time into
@@ -127,16 +130,16 @@ func (s *session) reportRenamedStrays(change binlog.SchemaChange) {
 // polledStrays implements pendingrows.Strays, through which the poller reports renames and pending rows.
 type polledStrays struct{ session *session }
 
-func (p polledStrays) Renamed(from, to binlog.TableName, foldCase bool) {
+func (p polledStrays) Renamed(from, to catalog.TableName, foldCase bool) {
 	p.session.saver.rules.NotePolledRename(router.TableName(from), router.TableName(to),
 		p.session.opts.Tables, foldCase, time.Now())
 }
 
 // Among takes all tables that exist, and returns the strays that the poller must search for pending rows. It also
 // forgets the strays that are gone.
-func (p polledStrays) Among(tables []binlog.TableName, foldCase bool) (strays []binlog.TableName) {
+func (p polledStrays) Among(tables []catalog.TableName, foldCase bool) (strays []catalog.TableName) {
 	rules := p.session.saver.rules
-	rules.KeepPolled(func(t router.TableName) bool { return slices.Contains(tables, binlog.TableName(t)) })
+	rules.KeepPolled(func(t router.TableName) bool { return slices.Contains(tables, catalog.TableName(t)) })
 
 	// A recorded stray is searched if polling found it, unless the operator has dismissed its problem. A table of a
 	// vacated pattern is not recorded until it has pending rows, so it is recognized by its name.
@@ -159,7 +162,7 @@ func (p polledStrays) Among(tables []binlog.TableName, foldCase bool) (strays []
 	return strays
 }
 
-func (p polledStrays) Pending(table binlog.TableName, pending bool) {
+func (p polledStrays) Pending(table catalog.TableName, pending bool) {
 	p.session.saver.rules.NotePending(router.TableName(table), pending, time.Now())
 }
 

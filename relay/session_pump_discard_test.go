@@ -14,6 +14,8 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/mysql/catalog"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/poisonrows"
 	"outbox-relay/internal/testkit/fakemysql"
 	"outbox-relay/router"
@@ -170,8 +172,8 @@ func threeInserts(t *testing.T) *binlog.Transaction {
 
 	server := &fakemysql.Source{Streams: [][]byte{stream}, Hold: true, Executed: readThrough(11).String()}
 	reader, err := binlog.New(binlog.Options{
-		Name: "fake", Addresses: []string{"fake:3306"}, Login: binlog.Login{User: "relay", Dial: server.Dial},
-		Tables: []binlog.TableName{{Schema: "app", Name: "o"}}, Start: readThrough(10),
+		Name: "fake", Addresses: []string{"fake:3306"}, Login: mysqlconn.Login{User: "relay", Dial: server.Dial},
+		Tables: []catalog.TableName{{Schema: "app", Name: "o"}}, Start: readThrough(10),
 		Heartbeat: time.Hour, Memory: 1 << 20, RowLimit: 1 << 20,
 	})
 	if err != nil {

@@ -10,6 +10,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/poisonrows"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/table/pendingrows"
@@ -20,7 +21,7 @@ func poisonHalt() *HaltError {
 }
 
 func (s *idleSession) purgeThrough(last int64) {
-	s.opts.Purged = func(context.Context, binlog.Login, *gtid.Set) (*gtid.Set, error) { return readThrough(last), nil }
+	s.opts.Purged = func(context.Context, mysqlconn.Login, *gtid.Set) (*gtid.Set, error) { return readThrough(last), nil }
 }
 
 func (s *idleSession) denyDeadLetters() {

@@ -10,6 +10,7 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/kafka/hold"
 	"outbox-relay/internal/kafka/stall"
+	"outbox-relay/internal/mysql/mysqlconn"
 )
 
 // stalledSink reports its topics as stalled.
@@ -22,7 +23,7 @@ type stalledSink struct {
 func (s stalledSink) Stalls() []stall.Topic { return s.topics }
 
 func connectedSource() binlog.Status {
-	return binlog.Status{Connected: true, Login: binlog.Login{Address: "db1:3306"}}
+	return binlog.Status{Connected: true, Login: mysqlconn.Login{Address: "db1:3306"}}
 }
 
 // While no broker responds, rows stay in flight and never reach the spool.
@@ -46,7 +47,7 @@ func TestRowsInFlightCanBeTheOnlyCopy(t *testing.T) {
 		} else {
 			tracker.Published(tracker.Begin(checkpoint.Transaction{Ranges: committedAt(11, 100).Ranges}), 1)
 		}
-		purged := func(context.Context, binlog.Login, *gtid.Set) (*gtid.Set, error) { return c.purged, nil }
+		purged := func(context.Context, mysqlconn.Login, *gtid.Set) (*gtid.Set, error) { return c.purged, nil }
 		s := &stalls{
 			opts: &Options{Purged: purged}, tracker: tracker, held: hold.NewLedger(tracker, "", nil),
 			saved: &savedState{set: readThrough(10)}, binlogRetention: &headroomWatch{},

@@ -10,9 +10,9 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/poisonrows"
 	"outbox-relay/internal/table/pendingrows"
 	"outbox-relay/router"
@@ -204,7 +204,9 @@ func TestSpooledRowsCanBeTheOnlyCopy(t *testing.T) {
 			if err := s.relay.CanRestart(t.Context()); !errors.Is(err, c.want) {
 				t.Errorf("%s, round %d: got %v, want %v", name, round, err, c.want)
 			}
-			s.opts.Purged = func(context.Context, binlog.Login, *gtid.Set) (*gtid.Set, error) { return nil, errors.New("down") }
+			s.opts.Purged = func(context.Context, mysqlconn.Login, *gtid.Set) (*gtid.Set, error) {
+				return nil, errors.New("down")
+			}
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/mysql/lease"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/quote"
 )
@@ -77,7 +78,7 @@ func firstReason(o *Options, st *Status, blockers []blocker) (Cause, string) {
 
 // blockersWithoutSession returns why an instance without a session is not ready. A standby that could take over is
 // ready.
-func blockersWithoutSession(st *Status, lease LeaseState, waiting bool, e observations) []blocker {
+func blockersWithoutSession(st *Status, lease lease.State, waiting bool, e observations) []blocker {
 	// An instance that has yielded needs a second to see who holds the lease. Its problem has not ended meanwhile.
 	requestingAgain := !lease.Held && lease.Err == nil && e.probe != nil && !errors.Is(e.probe, errNotProbed)
 	switch {

@@ -23,7 +23,7 @@ type Found struct {
 }
 
 // Check looks at tables on a server without reading their rows. Its error is that of a server that cannot be asked.
-func Check(ctx context.Context, l binlog.Login, tables []Table) ([]Found, error) {
+func Check(ctx context.Context, l mysqlconn.Login, tables []Table) ([]Found, error) {
 	c, err := mysqlconn.Dial(ctx, l)
 	if err != nil {
 		return nil, err
@@ -50,7 +50,7 @@ func check(ctx context.Context, c *mysqlconn.Conn, t *Table, user string) (Found
 	f := Found{Table: t.Name.String()}
 	p, err := t.plan(ctx, c, nil)
 	switch {
-	case binlog.TableDenied(err): // MySQL answers so for a missing table too
+	case mysqlconn.TableDenied(err): // MySQL answers so for a missing table too
 		grant := "GRANT SELECT ON " + sqlname.QuoteTable(t.Name) + " TO " + quote.SQL(user) + "@'%'"
 		f.Err = &Fault{
 			f.Table, "does not exist, or cannot be read by this user",
@@ -70,7 +70,7 @@ func check(ctx context.Context, c *mysqlconn.Conn, t *Table, user string) (Found
 	if err == nil {
 		_, err = rows.Next(new(binlog.Row))
 	}
-	if binlog.StatementWrong(err) {
+	if mysqlconn.StatementWrong(err) {
 		f.Err = &Fault{f.Table, "cannot be selected as snapshot.where says: " + err.Error(), "correct it"}
 		return f, nil
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/internal/support/backoff"
@@ -23,7 +24,7 @@ func (r *Reader) retry(ctx context.Context, err error) error {
 	if errors.As(err, &source) || mysqlconn.Refused(err) && !mysqlconn.LockConflict(err) {
 		r.endScan() // its statements may no longer fit the table
 	}
-	var connect *binlog.ConnectError
+	var connect *mysqlconn.ConnectError
 	permanent := errors.As(err, &source) || errors.As(err, &connect) && connect.Lasting() && !r.connected
 	if err := r.tour.Failed(err, permanent); err != nil {
 		return err
@@ -82,7 +83,7 @@ func (r *Reader) checkServer(ctx context.Context, c *mysqlconn.Conn) (*binlog.Se
 	if err != nil {
 		return nil, err
 	}
-	names := make([]binlog.TableName, len(r.o.Tables))
+	names := make([]catalog.TableName, len(r.o.Tables))
 	for i := range names {
 		names[i] = r.o.Tables[i].Name
 	}

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"testing"
 
-	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/snapshot"
 )
@@ -98,7 +98,7 @@ func TestCheckDoubtsOnlyAnOrderThatMayNotFollowTheInserts(t *testing.T) {
 		"undated":  {"v INT", false},
 	} {
 		b.exec("CREATE TABLE " + table + " (id CHAR(36) PRIMARY KEY, " + c.column + ")")
-		found, err := snapshot.Check(b.ctx, binlog.Login{Address: b.m.Addr(), User: "relay", Password: password},
+		found, err := snapshot.Check(b.ctx, mysqlconn.Login{Address: b.m.Addr(), User: "relay", Password: password},
 			[]snapshot.Table{{Name: b.name(table)}})
 		if err != nil || found[0].Ordered != c.ordered {
 			t.Errorf("%s: got %+v, %v", table, found, err)

@@ -14,14 +14,15 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/table/rowscan"
 )
 
 // Options configure a Reader. All but BeforeWait, TempDir and Logger are required.
 type Options struct {
-	Login     binlog.Login // Address is replaced by each of Addresses in turn
-	Addresses []string     // candidates, tried in order
-	Tables    []Table      // how the tables of Progress are read; may be more
+	Login     mysqlconn.Login // Address is replaced by each of Addresses in turn
+	Addresses []string        // candidates, tried in order
+	Tables    []Table         // how the tables of Progress are read; may be more
 	Progress  *checkpoint.Snapshot
 	// Position are transactions that a server must have executed: their rows are not read in the binlog.
 	Position *gtid.Set
@@ -54,7 +55,7 @@ type Reader struct {
 
 	at        *checkpoint.Snapshot // what the steps so far come to
 	tour      *binlog.Tour
-	login     *binlog.Login // of the server in use; nil after a failure
+	login     *mysqlconn.Login // of the server in use; nil after a failure
 	conn      *mysqlconn.Conn
 	types     rowscan.TypeConn
 	failures  int         // in a row
@@ -153,8 +154,8 @@ func (r *Reader) Close() error {
 }
 
 // Next returns the next step. It blocks until there is one, connecting for ever; it returns when ctx ends, with a *binlog.SourceError, which time cannot
-// heal, or with a lasting *binlog.ConnectError if every address gave one before the first connect. The step in which the progress has an end
-// (Step.Progress) is the last one. All calls share one ctx.
+// heal, or with a lasting *mysqlconn.ConnectError if every address gave one before the first connect. The step in which
+// the progress has an end (Step.Progress) is the last one. All calls share one ctx.
 func (r *Reader) Next(ctx context.Context) (*Step, error) {
 	for {
 		step, err := r.next(ctx)
@@ -216,7 +217,9 @@ func (r *Reader) estimate(ctx context.Context) error {
 	counted := map[string]int64{}
 	for _, t := range r.at.Tables {
 		name := r.configured(t.Table).Name
-		text, err := r.conn.Query(ctx, askTimeout, fmt.Sprintf("SELECT TABLE_ROWS FROM information_schema.TABLES WHERE TABLE_SCHEMA = %s AND TABLE_NAME = %s", binlog.Literal(name.Schema), binlog.Literal(name.Name)))
+		text, err := r.conn.Query(ctx, askTimeout,
+			fmt.Sprintf("SELECT TABLE_ROWS FROM information_schema.TABLES WHERE TABLE_SCHEMA = %s AND TABLE_NAME = %s",
+				sqlname.Literal(name.Schema), sqlname.Literal(name.Name)))
 		if err != nil {
 			return err
 		}

@@ -10,6 +10,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/table/rowscan"
 )
 
@@ -245,7 +246,7 @@ func (r *Reader) refuse(t *Table, err error) error {
 			Retry: true, // an ALTER TABLE can fix it
 		}
 	}
-	if binlog.StatementWrong(err) {
+	if mysqlconn.StatementWrong(err) {
 		return &binlog.SourceError{
 			Reason: binlog.ReasonSnapshot, Err: err, Detail: "cannot select the rows of table " + t.Name.String(),
 			Hint: "correct snapshot.where and snapshot.order_by in the table's rule", Retry: true,

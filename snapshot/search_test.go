@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/testkit/sandbox"
@@ -84,7 +85,7 @@ func TestALargeTableNeedsAnIndexToBeSortedByText(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 	password := func(context.Context) (string, error) { return "relay", nil }
-	found, err := snapshot.Check(b.ctx, binlog.Login{Address: b.m.Addr(), User: "relay", Password: password},
+	found, err := snapshot.Check(b.ctx, mysqlconn.Login{Address: b.m.Addr(), User: "relay", Password: password},
 		[]snapshot.Table{table, {Name: b.name("t"), OrderBy: "at"}})
 	sandbox.Require(t, err)
 	if found[0].Err == nil || !strings.Contains(found[0].Err.Error(), statement) || found[1].Err != nil {

@@ -17,6 +17,8 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/binlog/value"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/mysql/catalog"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/snapshot"
 )
@@ -86,8 +88,8 @@ func (b *bench) column(query string) (out []string) {
 	return out
 }
 
-func (b *bench) name(table string) binlog.TableName {
-	return binlog.TableName{Schema: b.database, Name: table}
+func (b *bench) name(table string) catalog.TableName {
+	return catalog.TableName{Schema: b.database, Name: table}
 }
 
 func (b *bench) begin(tables ...string) *checkpoint.Snapshot {
@@ -110,7 +112,7 @@ func (b *bench) open(progress *checkpoint.Snapshot, tables ...snapshot.Table) *s
 		b.t.Fatal(err)
 	}
 	r, err := snapshot.New(snapshot.Options{
-		Login:     binlog.Login{User: "relay", Password: func(context.Context) (string, error) { return "relay", nil }},
+		Login:     mysqlconn.Login{User: "relay", Password: func(context.Context) (string, error) { return "relay", nil }},
 		Addresses: []string{b.m.Addr()}, Tables: tables, Progress: c.Snapshot, Position: new(gtid.Set), RowLimit: 1 << 20,
 	})
 	if err != nil {
@@ -303,7 +305,9 @@ func TestATableWithoutKeyIsRefusedWithWhatToDo(t *testing.T) {
 			t.Errorf("%s: got %v", what, err)
 		}
 	}
-	found, err := snapshot.Check(b.ctx, binlog.Login{Address: b.m.Addr(), User: "relay", Password: func(context.Context) (string, error) { return "relay", nil }},
+	found, err := snapshot.Check(b.ctx, mysqlconn.Login{
+		Address: b.m.Addr(), User: "relay", Password: func(context.Context) (string, error) { return "relay", nil },
+	},
 		[]snapshot.Table{{Name: b.name("t")}, {Name: b.name("u")}, {Name: b.name("u"), Where: "x"}, {Name: b.name("none")}})
 	if err != nil || found[0].Err == nil || found[1].Err != nil || !found[1].Exists || found[1].Ordered || found[2].Err == nil || found[3].Err != nil || found[3].Exists {
 		t.Errorf("got %+v, %v", found, err)
@@ -449,7 +453,7 @@ func TestAServerThatLacksThePositionIsNotRead(t *testing.T) {
 		t.Fatal(err)
 	}
 	r, err := snapshot.New(snapshot.Options{
-		Login:     binlog.Login{User: "relay", Password: func(context.Context) (string, error) { return "relay", nil }},
+		Login:     mysqlconn.Login{User: "relay", Password: func(context.Context) (string, error) { return "relay", nil }},
 		Addresses: []string{b.m.Addr()}, Tables: []snapshot.Table{{Name: b.name("t")}}, Progress: b.begin("t"), Position: foreign, RowLimit: 1 << 20,
 	})
 	if err != nil {

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/table/naming"
@@ -17,7 +17,7 @@ import (
 
 // Table says how a table is read.
 type Table struct {
-	Name    binlog.TableName
+	Name    catalog.TableName
 	ID      string // its name in the progress; empty for that of Name
 	Where   string // a condition in SQL that rows have to meet; empty for all
 	OrderBy string // a column by which rows are read; empty for naming.InsertOrder
@@ -57,7 +57,7 @@ func (t *Table) filter() []string {
 // *Fault. begun has the key columns of an unfinished snapshot of the table, if there is one.
 func (t *Table) plan(ctx context.Context, c *mysqlconn.Conn, begun []string) (*rowscan.Plan, error) {
 	p, err := rowscan.OpenPlan(ctx, c, t.Name, t.OrderBy)
-	if binlog.TableMissing(err) {
+	if mysqlconn.TableMissing(err) {
 		return nil, nil
 	}
 	if err == nil && t.OrderBy == "" {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/lease"
 	"outbox-relay/internal/testkit/golden"
 	"outbox-relay/relay"
 )
@@ -21,7 +22,7 @@ func TestStatusGolden(t *testing.T) {
 			}
 
 			s.Sample("Healthy", func(*golden.Trouble) {})
-			s.Sample("A standby", func(tr *golden.Trouble) { tr.Lease = relay.LeaseState{Other: true} })
+			s.Sample("A standby", func(tr *golden.Trouble) { tr.Lease = lease.State{Other: true} })
 			s.Sample("Halted", func(tr *golden.Trouble) {
 				server := golden.Server()
 				server.Purged, server.Executed = golden.Transactions(1, 5400), golden.Transactions(1, 6000)

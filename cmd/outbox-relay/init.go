@@ -12,9 +12,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"outbox-relay/binlog"
 	"outbox-relay/config"
 	"outbox-relay/internal/app/operate"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay/preflight"
@@ -144,7 +144,7 @@ func firstTerminal(outputs ...io.Writer) io.Writer {
 	return nil
 }
 
-func parseTableNames(args []string) (tables []binlog.TableName, _ error) {
+func parseTableNames(args []string) (tables []catalog.TableName, _ error) {
 	if len(args) == 0 {
 		return nil, errors.New("init takes a table such as shop.outbox, or a pattern such as 'shop.%'")
 	}
@@ -153,7 +153,7 @@ func parseTableNames(args []string) (tables []binlog.TableName, _ error) {
 		if err = cmp.Or(misplacedFile(arg), err); err != nil {
 			return nil, err
 		}
-		tables = append(tables, binlog.TableName(name))
+		tables = append(tables, catalog.TableName(name))
 	}
 	return tables, nil
 }

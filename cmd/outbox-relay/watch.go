@@ -16,11 +16,11 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"github.com/spf13/cobra"
 
-	"outbox-relay/binlog"
 	"outbox-relay/config"
 	"outbox-relay/internal/adopt/watch"
 	"outbox-relay/internal/app/operate"
 	"outbox-relay/internal/app/setup"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/timearg"
@@ -104,7 +104,7 @@ func (w *watching) parse(c *cobra.Command, table string) error {
 	if err != nil {
 		return err
 	}
-	w.watched.Name = binlog.TableName(name)
+	w.watched.Name = catalog.TableName(name)
 	if err := w.parseSelection(c); err != nil {
 		return err
 	}

@@ -11,6 +11,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/config"
 	"outbox-relay/internal/app/setup"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/internal/problem"
@@ -28,7 +29,7 @@ const (
 type serverTables struct {
 	instance string // see mysqlsession.InstanceSQL
 	address  string
-	tables   []binlog.TableName
+	tables   []catalog.TableName
 }
 
 // CheckOverlaps returns, by relay name, an item for each other source that reads one of its tables on the same server.
@@ -47,7 +48,7 @@ func CheckOverlaps(ctx context.Context, sources []*config.Config) (items map[str
 
 	type tableOnServer struct {
 		instance string
-		table    binlog.TableName
+		table    catalog.TableName
 	}
 	firstReader := map[tableOnServer]*config.Config{}
 	items = map[string][]preflight.Item{}
@@ -83,7 +84,7 @@ func watchedOnServers(ctx context.Context, cfg *config.Config) (servers []server
 			server := serverTables{instance: rows[0][0], address: login.Address}
 			foldCase := rows[0][1] != "0"
 			for _, rule := range cfg.Tables {
-				pattern := binlog.TableName{Schema: rule.Table.Schema, Name: rule.Table.Table}
+				pattern := catalog.TableName{Schema: rule.Table.Schema, Name: rule.Table.Table}
 				names, err := (*binlog.Conn)(c).MatchingTables(ctx, setup.ReadTimeout, pattern, foldCase)
 				if err != nil {
 					return err

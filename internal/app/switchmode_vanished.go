@@ -5,11 +5,11 @@ import (
 	"fmt"
 	"time"
 
-	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
 	"outbox-relay/config"
 	"outbox-relay/internal/app/check"
 	"outbox-relay/internal/app/setup"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/table/pendingrows"
 )
@@ -21,7 +21,7 @@ const switchLookBack, switchPatience = 7 * 24 * time.Hour, 20 * time.Second
 func (s ModeSwitch) refuseVanishedRows(ctx context.Context) error {
 	rules := setup.MarkRules(s.Config)
 	lasting := func(t *event.Table) bool {
-		p, _ := rules.PolicyOf(binlog.TableName{Schema: t.Schema, Name: t.Name}, t.FoldCase)
+		p, _ := rules.PolicyOf(catalog.TableName{Schema: t.Schema, Name: t.Name}, t.FoldCase)
 		return p.Action != outbox.Delete && (p.Retention == 0 || p.Retention >= time.Minute)
 	}
 	since := time.Now().Add(-switchLookBack)

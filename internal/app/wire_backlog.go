@@ -5,11 +5,11 @@ import (
 	"slices"
 	"time"
 
-	"outbox-relay/binlog"
 	"outbox-relay/config"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/cleanup/sweep"
 	"outbox-relay/internal/deadletter/backlog"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/table/pendingrows"
@@ -51,7 +51,7 @@ func (r pendingRows) measurement(caughtUp bool) problem.Measurement {
 
 func (r pendingRows) isSwept(name string) bool {
 	table, err := router.ParseTableName(name)
-	policy, _ := r.rules.PolicyOf(binlog.TableName(table), true)
+	policy, _ := r.rules.PolicyOf(catalog.TableName(table), true)
 	return err != nil || policy.Swept
 }
 

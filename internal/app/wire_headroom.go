@@ -19,14 +19,14 @@ var errOtherServer = errors.New("the checkpoint's position belongs to another se
 // find asks server, or without one, the configured server to which the place belongs. After a failover or a purge, and
 // for a first checkpoint, no server has that place. The binlog that the relay needs expires all the same, so find then
 // returns only the retention of the first server that responds.
-func (f headroomFinder) find(ctx context.Context, server binlog.Login, at binlog.Place) (binlog.Kept, error) {
+func (f headroomFinder) find(ctx context.Context, server mysqlconn.Login, at binlog.Place) (binlog.Kept, error) {
 	if server.Address != "" {
 		return binlog.Distance(ctx, server, at.File, at.Position)
 	}
 
 	var kept binlog.Kept
 	var retentions []servercheck.Retention
-	err := setup.OnSource(ctx, f.cfg, func(c *binlog.Conn, l binlog.Login) error {
+	err := setup.OnSource(ctx, f.cfg, func(c *binlog.Conn, l mysqlconn.Login) error {
 		if retention, err := servercheck.ReadRetention(servercheck.On((*mysqlconn.Conn)(c))); err == nil {
 			retentions = append(retentions, retention)
 		}

@@ -7,6 +7,7 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/config"
 	"outbox-relay/internal/app/setup"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/testkit/sandbox"
 )
 
@@ -37,14 +38,14 @@ func TestTheHeadroomIsFoundWithoutTheReadersLogin(t *testing.T) {
 		"a purged position":         {binlog.Place{Server: server.UUID, File: "gone.000001", Position: 4}, -1},
 		"a first checkpoint":        {binlog.Place{}, -1},
 	} {
-		kept, err := headroomFinder{cfg}.find(t.Context(), binlog.Login{}, c.at)
+		kept, err := headroomFinder{cfg}.find(t.Context(), mysqlconn.Login{}, c.at)
 		if err != nil || kept.Before != c.before || int64(kept.Retention.Seconds()) != server.ExpireSeconds {
 			t.Errorf("%s: got %+v, %v", name, kept, err)
 		}
 	}
 
 	cfg.Source.Addresses = []string{down.Addr()}
-	if kept, err := (headroomFinder{cfg}).find(t.Context(), binlog.Login{}, binlog.Place{}); err == nil {
+	if kept, err := (headroomFinder{cfg}).find(t.Context(), mysqlconn.Login{}, binlog.Place{}); err == nil {
 		t.Errorf("without a server, got %+v", kept)
 	}
 }

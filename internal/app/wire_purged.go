@@ -18,7 +18,7 @@ type purgeWatch struct {
 	lastIntact atomic.Value
 }
 
-func (w *purgeWatch) purged(ctx context.Context, l binlog.Login, from *gtid.Set) (*gtid.Set, error) {
+func (w *purgeWatch) purged(ctx context.Context, l mysqlconn.Login, from *gtid.Set) (*gtid.Set, error) {
 	s, err := binlog.Inspect(ctx, l)
 	if err != nil {
 		return nil, err
@@ -35,7 +35,7 @@ func (w *purgeWatch) purged(ctx context.Context, l binlog.Login, from *gtid.Set)
 // missing file, but only reading reveals a truncated or damaged one. Files that cannot be read before ctx ends are
 // assumed to be intact.
 func (w *purgeWatch) unarchived(
-	ctx context.Context, l binlog.Login, s *binlog.Server, from *gtid.Set,
+	ctx context.Context, l mysqlconn.Login, s *binlog.Server, from *gtid.Set,
 ) (*gtid.Set, error) {
 	o := binlog.StartOptions{Login: l, Addresses: []string{l.At()}, Start: config.StartEarliest, AfterHoles: true}
 	gone, err := binlog.FirstPosition(ctx, o)

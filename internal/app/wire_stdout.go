@@ -11,6 +11,7 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
 	"outbox-relay/internal/app/setup"
+	"outbox-relay/internal/mysql/lease"
 	"outbox-relay/relay"
 	"outbox-relay/relay/stdout"
 	"outbox-relay/router"
@@ -92,7 +93,7 @@ func (noLease) Run(ctx context.Context) error {
 	return nil
 }
 
-func (noLease) State() relay.LeaseState { return relay.LeaseState{Held: true, Term: 1} }
+func (noLease) State() lease.State { return lease.State{Held: true, Term: 1} }
 
 func (noLease) Changed() <-chan struct{} { return nil }
 

@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"outbox-relay/internal/kafka/conn"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/relay/kafka"
 )
@@ -298,7 +299,7 @@ func TestOptionsAreCheckedAtOnce(t *testing.T) {
 	t.Parallel()
 	_, err := kafka.New(kafka.Options{
 		Brokers: []string{"host"}, Version: "0.9", Compression: "brotli", Partitioner: "random", Window: 1, MaxBatch: 5 << 20, Idle: -1,
-		CreateTopics: kafka.CreateTopics{Enabled: true}, SASL: kafka.SASL{Mechanism: "gssapi"},
+		CreateTopics: kafka.CreateTopics{Enabled: true}, SASL: conn.SASL{Mechanism: "gssapi"},
 	})
 	if err == nil {
 		t.Fatal("accepted")

@@ -47,7 +47,7 @@ type Options struct {
 	// function or result means plain text. An empty ServerName defaults to the host.
 	TLS func(host string) (*tls.Config, error)
 	// SASL is off while its Mechanism is empty.
-	SASL SASL
+	SASL conn.SASL
 	// Compression is none (also ""), gzip, snappy, lz4 or zstd. Batches of up to 1 KiB stay uncompressed.
 	Compression string
 	// Partitioner is murmur2 (also ""), crc32 or fnv1a. A record that names its partition does not use it.
@@ -110,9 +110,6 @@ type Options struct {
 	// Dialer opens connections to brokers; nil is TCP. It must end when ctx does.
 	Dialer func(ctx context.Context, network, address string) (net.Conn, error)
 }
-
-// SASL says how to authenticate to brokers.
-type SASL = conn.SASL
 
 // CreateTopics says how a missing topic is created. Leave it off if a wrong topic name must not create a topic.
 type CreateTopics struct {

@@ -15,9 +15,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"outbox-relay/internal/kafka/txn"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/relay/kafka"
-	"outbox-relay/relay/kafka/txn"
 	"outbox-relay/router"
 )
 

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"outbox-relay/internal/kafka/conn"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/relay/kafka"
 )
@@ -27,7 +28,7 @@ func TestRenewalUnderAnotherPrincipalIsQuiet(t *testing.T) {
 	var tokens atomic.Int64
 	h := start(t, k.ListenerAddrs("TOKEN"), func(o *kafka.Options) {
 		o.Logger = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))
-		o.SASL = kafka.SASL{Mechanism: "oauthbearer", Secret: func(context.Context) (string, error) {
+		o.SASL = conn.SASL{Mechanism: "oauthbearer", Secret: func(context.Context) (string, error) {
 			return sandbox.UnsecuredToken(fmt.Sprint("session", tokens.Add(1)), time.Now().Add(time.Hour)), nil
 		}}
 	})

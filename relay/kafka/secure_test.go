@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"outbox-relay/internal/kafka/conn"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/relay/kafka"
 )
@@ -65,8 +66,10 @@ func trusting(t *testing.T, ca *sandbox.Authority, own *sandbox.Certificate) fun
 	}
 }
 
-func login(mechanism, user, secret string) kafka.SASL {
-	return kafka.SASL{Mechanism: mechanism, User: user, Secret: func(context.Context) (string, error) { return secret, nil }}
+func login(mechanism, user, secret string) conn.SASL {
+	return conn.SASL{
+		Mechanism: mechanism, User: user, Secret: func(context.Context) (string, error) { return secret, nil },
+	}
 }
 
 // TestARealBrokerThatDemandsCertificatesAndLogins has one broker for all of them.
@@ -97,7 +100,7 @@ func waysIn(t *testing.T, g *guarded) {
 	for name, c := range map[string]struct {
 		listener string
 		tls      func(string) (*tls.Config, error)
-		sasl     kafka.SASL
+		sasl     conn.SASL
 		dial     func(ctx context.Context, network, address string) (net.Conn, error)
 		want     string // empty: it publishes
 	}{
@@ -163,7 +166,7 @@ func waysIn(t *testing.T, g *guarded) {
 		"something that is no token": {listener: "LOGIN", sasl: login("oauthbearer", "", "nonsense"),
 			want: `the Kafka broker at ADDR refuses the token of kafka.sasl: {"status":"invalid_token"}; ` +
 				`check the token's source`},
-		"a secret that cannot be had": {listener: "LOGIN", sasl: kafka.SASL{Mechanism: "plain", User: "relay", Secret: broken},
+		"a secret that cannot be had": {listener: "LOGIN", sasl: conn.SASL{Mechanism: "plain", User: "relay", Secret: broken},
 			want: "connecting to the Kafka broker at ADDR: the secret cannot be read: running the password command vault: exit status 2; check kafka.sasl.password_file and kafka.sasl.password_command"},
 		"a file that cannot be read": {listener: "TLS", tls: func(string) (*tls.Config, error) { _, err := os.ReadFile("/no/such/file"); return nil, err },
 			want: "connecting to the Kafka broker at ADDR: a TLS file cannot be read: open /no/such/file: no such file or directory; check kafka.tls"},
@@ -225,7 +228,10 @@ func changedPassword(t *testing.T, g *guarded) {
 	var secret atomic.Value
 	secret.Store(password)
 	h := start(t, g.ListenerAddrs("SHORT"), func(o *kafka.Options) {
-		o.SASL = kafka.SASL{Mechanism: "scram-sha-256", User: "changing", Secret: func(context.Context) (string, error) { return secret.Load().(string), nil }}
+		o.SASL = conn.SASL{
+			Mechanism: "scram-sha-256", User: "changing",
+			Secret: func(context.Context) (string, error) { return secret.Load().(string), nil },
+		}
 	})
 	h.publish(topic, 1, 10)
 	h.p.Flush()
@@ -259,7 +265,7 @@ func renewedToken(t *testing.T, g *guarded) {
 	t.Parallel()
 	var asked atomic.Int64
 	h := start(t, g.ListenerAddrs("RENEW"), func(o *kafka.Options) {
-		o.SASL = kafka.SASL{Mechanism: "oauthbearer", Secret: func(context.Context) (string, error) {
+		o.SASL = conn.SASL{Mechanism: "oauthbearer", Secret: func(context.Context) (string, error) {
 			asked.Add(1)
 			return sandbox.UnsecuredToken("relay", time.Now().Add(16*time.Second)), nil
 		}}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kfake"
 
+	"outbox-relay/internal/kafka/conn"
 	"outbox-relay/relay/kafka"
 )
 
@@ -25,7 +26,10 @@ func TestSASLSecretIsReadAtEachConnect(t *testing.T) {
 			var secret atomic.Value
 			secret.Store("wrong")
 			h := start(t, brokers, func(o *kafka.Options) {
-				o.SASL = kafka.SASL{Mechanism: mechanism, User: "relay", Secret: func(context.Context) (string, error) { return secret.Load().(string), nil }}
+				o.SASL = conn.SASL{
+					Mechanism: mechanism, User: "relay",
+					Secret: func(context.Context) (string, error) { return secret.Load().(string), nil },
+				}
 			})
 			h.publish("t", 1, 10)
 			h.p.Flush()

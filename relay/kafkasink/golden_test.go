@@ -6,6 +6,7 @@ import (
 	"github.com/IBM/sarama"
 
 	"outbox-relay/internal/kafka/admin"
+	"outbox-relay/internal/kafka/conn"
 	"outbox-relay/internal/kafka/stall"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/testkit/golden"
@@ -18,7 +19,7 @@ func TestStatusGolden(t *testing.T) {
 	needed := admin.Publishing("outbox.event.")
 	needed.Prefixed = true
 	sink := &Sink{options: kafka.Options{
-		Brokers: []string{golden.Broker}, SASL: kafka.SASL{Mechanism: "scram-sha-512", User: "relay"},
+		Brokers: []string{golden.Broker}, SASL: conn.SASL{Mechanism: "scram-sha-512", User: "relay"},
 		Relay: admin.Relay{Name: "orders", Needs: func() []admin.ACL { return []admin.ACL{needed} }},
 	}}
 

@@ -4,7 +4,7 @@ import (
 	"context"
 	"strings"
 
-	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/servercheck"
 	"outbox-relay/internal/problem"
@@ -51,7 +51,7 @@ func (q *source) polledPatterns(ctx context.Context) {
 		if !name.IsPattern() {
 			continue
 		}
-		found, err := q.conn.MatchingTables(ctx, statementTimeout, binlog.TableName(t), true)
+		found, err := q.conn.MatchingTables(ctx, statementTimeout, catalog.TableName(t), true)
 		if err == nil && q.report == nil {
 			q.report, err = servercheck.Inspect(q.query, servercheck.Options{})
 		}

@@ -182,7 +182,11 @@ func TestAClusterThatDemandsALogin(t *testing.T) {
 		t.Fatal(err)
 	}
 	login := func(password string) kafka.Options {
-		return kafka.Options{Brokers: []string{at}, SASL: kafka.SASL{Mechanism: "plain", User: "relay", Secret: func(context.Context) (string, error) { return password, nil }}}
+		return kafka.Options{
+			Brokers: []string{at}, SASL: conn.SASL{
+				Mechanism: "plain", User: "relay", Secret: func(context.Context) (string, error) { return password, nil },
+			},
+		}
 	}
 	o := options(t, router.Rule{Table: "app.a", Topic: "orders"})
 	o.Kafka = login("wrong")

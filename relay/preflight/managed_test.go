@@ -36,7 +36,7 @@ func TestManagedLimitsAreNoMistakes(t *testing.T) {
 		return resp, nil, true
 	})
 	o := options(t)
-	o.Kafka = kafka.Options{Brokers: cluster.ListenAddrs(), SASL: kafka.SASL{
+	o.Kafka = kafka.Options{Brokers: cluster.ListenAddrs(), SASL: conn.SASL{
 		Mechanism: "plain", User: "u", Secret: func(context.Context) (string, error) { return "p", nil },
 	}}
 	r := run(t, o)

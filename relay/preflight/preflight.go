@@ -9,10 +9,10 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
 	"outbox-relay/checkpoint"
 	"outbox-relay/checkpoint/kafkastore"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/servercheck"
 	"outbox-relay/relay/kafka"
 	"outbox-relay/router"
@@ -24,7 +24,7 @@ type Options struct {
 	// Name is the relay's name.
 	Name string
 	// Login reaches the source; Address is replaced by each of Addresses.
-	Login     binlog.Login
+	Login     mysqlconn.Login
 	Addresses []string
 	// Primary is true under source.read_from: primary.
 	Primary bool

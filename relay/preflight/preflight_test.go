@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
-	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/relay/kafka"
 	"outbox-relay/relay/preflight"
@@ -35,8 +35,8 @@ func options(t *testing.T, rules ...router.Rule) preflight.Options {
 	}
 }
 
-func login(user string) binlog.Login {
-	return binlog.Login{User: user, Password: func(context.Context) (string, error) { return "relay", nil }}
+func login(user string) mysqlconn.Login {
+	return mysqlconn.Login{User: user, Password: func(context.Context) (string, error) { return "relay", nil }}
 }
 
 // stored is a store that holds c, or fails.

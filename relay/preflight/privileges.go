@@ -3,8 +3,8 @@ package preflight
 import (
 	"fmt"
 
-	"outbox-relay/binlog"
 	"outbox-relay/internal/mysql/servercheck"
+	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/router"
 )
 
@@ -50,6 +50,6 @@ func tableGrant(t router.TableName) Grant {
 
 // CheckpointGrant is the privilege to keep checkpoints in a table of the schema.
 func CheckpointGrant(schema string) Grant {
-	return Grant{"SELECT, INSERT, UPDATE, DELETE, CREATE", binlog.QuoteName(schema) + ".*",
+	return Grant{"SELECT, INSERT, UPDATE, DELETE, CREATE", sqlname.Quote(schema) + ".*",
 		"to keep the checkpoint (checkpoint.store: mysql); CREATE for the first start, DELETE for checkpoint reset"}
 }

@@ -9,9 +9,11 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/internal/mysql/servercheck"
+	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/checks"
 	"outbox-relay/internal/problem/loss"
@@ -22,7 +24,7 @@ import (
 type source struct {
 	section
 	plan   *plan
-	login  binlog.Login
+	login  mysqlconn.Login
 	conn   *binlog.Conn // nil if the login failed
 	query  servercheck.Query
 	server *binlog.Server
@@ -223,7 +225,7 @@ func (q *source) lease(ctx context.Context) {
 				"point all relays at one node and allow it there", "SET PERSIST pxc_strict_mode = PERMISSIVE;")
 		return
 	}
-	if holder := q.one(ctx, "SELECT IS_USED_LOCK("+binlog.Literal("outbox-relay/"+q.plan.Name)+")"); holder != "" {
+	if holder := q.one(ctx, "SELECT IS_USED_LOCK("+sqlname.Literal("outbox-relay/"+q.plan.Name)+")"); holder != "" {
 		q.add(OK, name, "a relay called %s is active (connection %s), so another instance would become its standby",
 			q.plan.Name, holder)
 	}
@@ -233,7 +235,7 @@ func (q *source) lease(ctx context.Context) {
 func (q *source) canResume(ctx context.Context, start *gtid.Set, place binlog.Place, servers []byte) error {
 	o := binlog.Options{Start: start, Place: place, Servers: servers, Primary: q.plan.Primary}
 	for _, t := range q.plan.watched() {
-		o.Tables = append(o.Tables, binlog.TableName(t))
+		o.Tables = append(o.Tables, catalog.TableName(t))
 	}
 	o.Lost = func(l loss.Loss) {
 		name := "binlog reset"

@@ -7,11 +7,11 @@ import (
 	"slices"
 	"strings"
 
-	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
 	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/servercheck"
+	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/problem/checks"
 	"outbox-relay/internal/table/misfit"
 	"outbox-relay/internal/table/rulehistory"
@@ -41,7 +41,7 @@ func (q *source) tables(ctx context.Context) {
 func (q *source) pattern(ctx context.Context, rules *router.Router, name router.TableName,
 	seen map[router.TableName]bool) {
 	id := checks.ID{Name: checks.Tables, Subject: name.String()}
-	found, err := q.conn.MatchingTables(ctx, statementTimeout, binlog.TableName(name), q.server.FoldCase)
+	found, err := q.conn.MatchingTables(ctx, statementTimeout, catalog.TableName(name), q.server.FoldCase)
 	if err != nil {
 		q.addFor(id, Unknown, "%v", err)
 		return
@@ -109,7 +109,7 @@ func (q *source) table(ctx context.Context, rules *router.Router, name router.Ta
 	if !engine.transactional {
 		q.addFor(id, Warning, "the table's engine %s has no transactions, so rolled-back rows are published too",
 			engine.name).
-			do("use InnoDB", "ALTER TABLE "+binlog.QuoteName(name.Schema)+"."+binlog.QuoteName(name.Name)+" ENGINE=InnoDB;")
+			do("use InnoDB", "ALTER TABLE "+sqlname.Quote(name.Schema)+"."+sqlname.Quote(name.Name)+" ENGINE=InnoDB;")
 		return
 	}
 	q.addFor(id, OK, "%d columns fit the rules, engine %s", len(t.Columns), engine.name)
@@ -237,7 +237,7 @@ func (q *source) withoutSelect() (State, string) {
 }
 
 func (q *source) unreadable(id checks.ID, name router.TableName, err error) {
-	if !binlog.TableDenied(err) {
+	if !mysqlconn.TableDenied(err) {
 		q.addFor(id, Unknown, "cannot read it: %v", err)
 		return
 	}
@@ -255,7 +255,7 @@ type tableEngine struct {
 // describe looks up a table's definition and engine.
 func (q *source) describe(ctx context.Context, name router.TableName) (*catalog.Table, tableEngine, error) {
 	var engine tableEngine
-	where := fmt.Sprintf("TABLE_SCHEMA = %s AND TABLE_NAME = %s", binlog.Literal(name.Schema), binlog.Literal(name.Name))
+	where := fmt.Sprintf("TABLE_SCHEMA = %s AND TABLE_NAME = %s", sqlname.Literal(name.Schema), sqlname.Literal(name.Name))
 	rows, err := q.ask(ctx, "SELECT ENGINE, (SELECT TRANSACTIONS FROM information_schema.ENGINES e "+
 		"WHERE e.ENGINE = t.ENGINE) FROM information_schema.TABLES t WHERE "+where)
 	if err != nil {

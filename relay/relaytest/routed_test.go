@@ -13,6 +13,8 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/mysql/catalog"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/relay/relaytest"
 	"outbox-relay/router"
@@ -49,9 +51,11 @@ func TestRoutedRowsOfARealServer(t *testing.T) {
 	}
 
 	reader, err := binlog.New(binlog.Options{
-		Name: t.Name(), Addresses: []string{server.Addr()}, Tables: []binlog.TableName{{Schema: database, Name: "outbox_events"}},
-		Login: binlog.Login{User: "relay", Password: func(context.Context) (string, error) { return "relay", nil }},
-		Start: start, Heartbeat: time.Second, Memory: 1 << 20, RowLimit: 16 << 20, SpoolDir: t.TempDir(), SpoolLimit: 1 << 30,
+		Name: t.Name(), Addresses: []string{server.Addr()},
+		Tables: []catalog.TableName{{Schema: database, Name: "outbox_events"}},
+		Login:  mysqlconn.Login{User: "relay", Password: func(context.Context) (string, error) { return "relay", nil }},
+		Start:  start, Heartbeat: time.Second, Memory: 1 << 20, RowLimit: 16 << 20, SpoolDir: t.TempDir(),
+		SpoolLimit: 1 << 30,
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -20,6 +20,8 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/binlog/value"
+	"outbox-relay/internal/mysql/catalog"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/router"
 	"outbox-relay/router/debezium"
@@ -190,13 +192,13 @@ func goldenRows(t *testing.T, m *sandbox.MySQL) map[string]goldenRow {
 			tables[strings.Fields(s)[2]] = true
 		}
 	}
-	var watched []binlog.TableName
+	var watched []catalog.TableName
 	for name := range tables {
-		watched = append(watched, binlog.TableName{Schema: "gold", Name: name})
+		watched = append(watched, catalog.TableName{Schema: "gold", Name: name})
 	}
 	reader, err := binlog.New(binlog.Options{
 		Name: strings.ReplaceAll(t.Name(), "/", "-"), Addresses: []string{m.Addr()}, Tables: watched, Start: start, Heartbeat: time.Second,
-		Login:  binlog.Login{User: "relay", Password: func(context.Context) (string, error) { return "relay", nil }},
+		Login:  mysqlconn.Login{User: "relay", Password: func(context.Context) (string, error) { return "relay", nil }},
 		Memory: 16 << 20, RowLimit: 16 << 20, SpoolDir: t.TempDir(), SpoolLimit: 1 << 30,
 	})
 	if err != nil {

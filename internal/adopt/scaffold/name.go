@@ -5,7 +5,7 @@ import (
 	"hash/crc32"
 	"regexp"
 
-	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/support/stable"
 )
 
@@ -15,7 +15,7 @@ var notInName = regexp.MustCompile(`\W+`)
 
 // Name returns a relay name for one or more tables, such as shop-outbox. Relays of one name share a leader lease, so a
 // checksum stands for whatever the name cannot spell.
-func Name(tables []binlog.TableName) string {
+func Name(tables []catalog.TableName) string {
 	first := tables[0]
 	name := notInName.ReplaceAllString(first.Schema, "_") + "-" + notInName.ReplaceAllString(first.Name, "_")
 	if len(tables) == 1 && len(name) <= maxName && name == first.Schema+"-"+first.Name {

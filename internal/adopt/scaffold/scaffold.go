@@ -8,7 +8,6 @@ import (
 	"slices"
 	"time"
 
-	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/config"
 	"outbox-relay/internal/mysql/catalog"
@@ -85,7 +84,7 @@ func (p *Proposal) note(path, format string, args ...any) {
 // Propose completes base with a rule for each table and with the settings that the server needs. Of the tables that
 // match a pattern, it takes those that look like an outbox. If all get the same rule, that rule keeps the pattern.
 func Propose(
-	ctx context.Context, c *mysqlconn.Conn, base config.Config, names []binlog.TableName, routes Routes, o Options,
+	ctx context.Context, c *mysqlconn.Conn, base config.Config, names []catalog.TableName, routes Routes, o Options,
 ) (*Proposal, error) {
 	p := &Proposal{Config: base, notes: map[string][]string{}, routes: routes, options: o}
 	err := p.readServer(ctx, c)
@@ -128,7 +127,7 @@ func (p *Proposal) chooseRules() error {
 	return nil
 }
 
-func (p *Proposal) addMatching(ctx context.Context, c *mysqlconn.Conn, name binlog.TableName) error {
+func (p *Proposal) addMatching(ctx context.Context, c *mysqlconn.Conn, name catalog.TableName) error {
 	names, err := catalog.MatchingTables(ctx, c, statementTimeout, name, p.foldCase)
 	if err != nil {
 		return err
@@ -159,7 +158,7 @@ func (p *Proposal) addMatching(ctx context.Context, c *mysqlconn.Conn, name binl
 
 // add describes and samples a table, unless it has that table. An optional one returns errNoOutbox unless it looks like
 // an outbox.
-func (p *Proposal) add(ctx context.Context, c *mysqlconn.Conn, name binlog.TableName, optional bool) (*table, error) {
+func (p *Proposal) add(ctx context.Context, c *mysqlconn.Conn, name catalog.TableName, optional bool) (*table, error) {
 	t := &table{rule: config.Table{Table: config.TableName{Schema: name.Schema, Table: name.Name}}, routes: p.routes}
 	if i := slices.IndexFunc(p.tables, func(other *table) bool { return other.rule.Table == t.rule.Table }); i >= 0 {
 		return p.tables[i], nil

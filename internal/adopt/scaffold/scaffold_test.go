@@ -5,9 +5,9 @@ import (
 	"strings"
 	"testing"
 
-	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/config"
+	"outbox-relay/internal/mysql/catalog"
 )
 
 func TestTheServersSettingsChooseTheSource(t *testing.T) {
@@ -186,7 +186,7 @@ func TestTheFileHasNoPasswordAndNoLineFromAName(t *testing.T) {
 func TestDifferentTablesGetDifferentNames(t *testing.T) {
 	long := strings.Repeat("o", 60)
 	seen := map[string]bool{}
-	for _, tables := range [][]binlog.TableName{
+	for _, tables := range [][]catalog.TableName{
 		{{Schema: "a", Name: "b"}}, {{Schema: "a", Name: "b"}, {Schema: "a", Name: "c"}},
 		{{Schema: "a_", Name: "b"}}, {{Schema: "a%", Name: "b"}},
 		{{Schema: "a", Name: long + "1"}}, {{Schema: "a", Name: long + "2"}},

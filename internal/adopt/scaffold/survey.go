@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strconv"
 
-	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
 	"outbox-relay/config"
 	"outbox-relay/internal/mysql/catalog"
@@ -46,7 +45,7 @@ func ReadableSource(ctx context.Context, c *mysqlconn.Conn, base config.Config) 
 }
 
 // SurveyTable describes and samples a table.
-func SurveyTable(ctx context.Context, c *mysqlconn.Conn, base config.Config, name binlog.TableName) (*Survey, error) {
+func SurveyTable(ctx context.Context, c *mysqlconn.Conn, base config.Config, name catalog.TableName) (*Survey, error) {
 	p := &Proposal{Config: base, notes: map[string][]string{}}
 	if err := p.readServer(ctx, c); err != nil {
 		return nil, err

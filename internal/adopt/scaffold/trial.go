@@ -10,6 +10,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
 	"outbox-relay/config"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/support/quote"
@@ -72,7 +73,7 @@ func (p *Proposal) Preview(ctx context.Context, c *mysqlconn.Conn) (comments str
 }
 
 func (t *table) preview(ctx context.Context, c *mysqlconn.Conn) (lines []string, _ error) {
-	plan, err := rowscan.NewPlan(ctx, c, binlog.TableName{Schema: t.rule.Table.Schema, Name: t.rule.Table.Table}, "")
+	plan, err := rowscan.NewPlan(ctx, c, catalog.TableName{Schema: t.rule.Table.Schema, Name: t.rule.Table.Table}, "")
 	if errors.Is(err, rowscan.ErrNoKey) {
 		return nil, nil
 	} else if plan == nil {

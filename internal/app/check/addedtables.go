@@ -33,7 +33,7 @@ func checkAddedTables(
 	// The checks of the source report its errors.
 	var rows int64
 	names, _ := setup.TablesNow(ctx, cfg, setup.Login(cfg), added)
-	_ = setup.OnSource(ctx, cfg, func(c *binlog.Conn, _ binlog.Login) error {
+	_ = setup.OnSource(ctx, cfg, func(c *binlog.Conn, _ mysqlconn.Login) error {
 		for _, t := range setup.SnapshotTables(cfg, names) {
 			n, err := rowscan.Examined(ctx, (*mysqlconn.Conn)(c), t.Name, t.Where)
 			if err != nil {

@@ -14,6 +14,7 @@ import (
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/cleanup/afterpublish"
 	"outbox-relay/internal/kafka/kafkaread"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/servercheck"
 	"outbox-relay/internal/problem"
@@ -100,7 +101,7 @@ func withoutDiscarded(
 
 	return slices.DeleteFunc(warnings, func(warning checks.Result) bool {
 		table, _ := router.ParseTableName(warning.Subject)
-		policy, _ := rules.PolicyOf(binlog.TableName(table), true)
+		policy, _ := rules.PolicyOf(catalog.TableName(table), true)
 
 		// The checkpoint does not say which tables a permit or the skip of a topic applied to.
 		mayApply := func(s rulehistory.Skip) bool { return s.Topic != "" || strings.EqualFold(s.Table, warning.Subject) }
@@ -169,7 +170,7 @@ func onlyMovesRules(cfg *config.Config, f setup.RunOptions, stored *checkpoint.C
 // checkBinlogOutlasts compares the binlog retention with the delay. Another check reports one that is unknown.
 func checkBinlogOutlasts(ctx context.Context, cfg *config.Config, delay time.Duration) []checks.Result {
 	var kept servercheck.Retention
-	err := setup.OnSource(ctx, cfg, func(c *binlog.Conn, _ binlog.Login) (err error) {
+	err := setup.OnSource(ctx, cfg, func(c *binlog.Conn, _ mysqlconn.Login) (err error) {
 		kept, err = servercheck.ReadRetention(servercheck.On((*mysqlconn.Conn)(c)))
 		return err
 	})

@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
-	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/problem/checks"
 	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/table/rulehistory"
@@ -66,7 +66,7 @@ func TestDiscardedRowsAreNotReportedAsLeftovers(t *testing.T) {
 		stored.RuleHistory = history.Continue(t.Context(), stored, discardedAt)
 
 		rules := outbox.Rules{{
-			Table:  binlog.TableName{Schema: "shop", Name: "outbox"},
+			Table:  catalog.TableName{Schema: "shop", Name: "outbox"},
 			Policy: outbox.Policy{Action: outbox.Delete, Swept: c.swept},
 		}}
 		pendingFor := func(least time.Duration) []checks.Result {

@@ -7,9 +7,9 @@ import (
 	"strings"
 	"sync"
 
-	"outbox-relay/binlog"
 	"outbox-relay/config"
 	"outbox-relay/internal/app/setup"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/servercheck"
 	"outbox-relay/internal/mysql/sqlname"
@@ -44,11 +44,11 @@ func withNextNameGrants(
 	ctx context.Context, items []preflight.Item, cfg *config.Config, table router.TableName,
 ) []preflight.Item {
 	server := inspectSource(ctx, cfg)
-	lacking := strings.Join(lackingPrivileges(ctx, cfg, binlog.TableName(table)), ", ")
+	lacking := strings.Join(lackingPrivileges(ctx, cfg, catalog.TableName(table)), ", ")
 	if server == nil || lacking == "" {
 		return items
 	}
-	on := sqlname.QuoteTable(binlog.TableName(table))
+	on := sqlname.QuoteTable(catalog.TableName(table))
 	result := checks.New(checks.Failed, "new name", table.String(), "the user lacks "+lacking+" on this table",
 		problem.Run(problem.Fix, "if you are going to rename a table to this name, grant the privileges now; MySQL "+
 			"accepts a GRANT on a table that does not exist only if it includes CREATE, so these statements grant CREATE "+
@@ -63,7 +63,7 @@ func withNextNameGrants(
 
 // lackingPrivileges returns those that a table's rules need, and that the source denies. The table need not exist,
 // because the server checks the privileges first.
-func lackingPrivileges(ctx context.Context, cfg *config.Config, table binlog.TableName) (lacking []string) {
+func lackingPrivileges(ctx context.Context, cfg *config.Config, table catalog.TableName) (lacking []string) {
 	policy, _ := setup.MarkRules(cfg).PolicyOf(table, false)
 	name := sqlname.QuoteTable(table)
 	probes := []struct {
@@ -74,7 +74,7 @@ func lackingPrivileges(ctx context.Context, cfg *config.Config, table binlog.Tab
 		{"UPDATE", "UPDATE " + name + " SET id = 0", policy.Action != outbox.None},
 		{"DELETE", "DELETE FROM " + name, policy.Deletes()},
 	}
-	_ = setup.SourceRotation(cfg).Try(ctx, func(login binlog.Login) error { // another item reports an outage
+	_ = setup.SourceRotation(cfg).Try(ctx, func(login mysqlconn.Login) error { // another item reports an outage
 		return mysqlconn.With(ctx, login, func(c *mysqlconn.Conn) error {
 			for _, probe := range probes {
 				if !probe.needed {

@@ -26,7 +26,8 @@ func Siblings(ctx context.Context, cfg *config.Config, sources []*config.Config)
 	if len(lists) == 0 {
 		return nil
 	}
-	_ = setup.OnSource(ctx, cfg, func(c *binlog.Conn, login binlog.Login) error { // the checks of the source report errors
+	// The checks of the source report errors.
+	_ = setup.OnSource(ctx, cfg, func(c *binlog.Conn, login mysqlconn.Login) error {
 		server, err := c.Server(login.At())
 		if err != nil {
 			return err

@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"slices"
 
-	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
@@ -28,7 +27,7 @@ func checkName(ctx context.Context, cfg *config.Config, stored *checkpoint.Check
 	if stored != nil {
 		tables = append(tables, stored.Tables...)
 	}
-	taken := slices.ContainsFunc(setup.SourceRotation(cfg).Servers(ctx), func(l binlog.Login) bool {
+	taken := slices.ContainsFunc(setup.SourceRotation(cfg).Servers(ctx), func(l mysqlconn.Login) bool {
 		c, err := mysqlconn.Dial(ctx, l)
 		if err != nil { // the checks of the source report it
 			return false

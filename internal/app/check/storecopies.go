@@ -3,7 +3,6 @@ package check
 import (
 	"context"
 
-	"outbox-relay/binlog"
 	"outbox-relay/config"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/mysql/mysqlconn"
@@ -25,7 +24,7 @@ func withMissingCopies(ctx context.Context, items []preflight.Item, cfg *config.
 		state = checks.Failed
 	}
 	query := "SELECT COUNT(*) FROM " + sqlname.Quote(o.Schema) + "." + sqlname.Quote(o.Table) +
-		" WHERE name = " + binlog.Literal(o.Name)
+		" WHERE name = " + sqlname.Literal(o.Name)
 	login := setup.Login(cfg)
 	for _, login.Address = range o.Addresses {
 		c, err := mysqlconn.Dial(ctx, login)
@@ -35,7 +34,7 @@ func withMissingCopies(ctx context.Context, items []preflight.Item, cfg *config.
 		rows, err := c.Query(ctx, setup.ReadTimeout, query)
 		c.Close()
 		switch {
-		case rows == "0", binlog.TableMissing(err), binlog.TableDenied(err):
+		case rows == "0", mysqlconn.TableMissing(err), mysqlconn.TableDenied(err):
 			what := "the server at " + login.Address + " has no copy of the checkpoint that the relay can read, " +
 				"so the relay will halt if that server becomes the primary"
 			items = withItem(items, areaCheckpoint.item(checks.New(state, "copy", "", what,

@@ -10,6 +10,7 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/config"
 	"outbox-relay/internal/app/setup"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/checks"
 	"outbox-relay/internal/table/pendingrows"
@@ -109,7 +110,7 @@ func searchBinlog(
 		SpoolDir: setup.WritableSpoolDir(cfg), SpoolLimit: int64(cfg.Limits.Spool),
 	}
 	for _, t := range search.Router.Tables() {
-		o.Tables = append(o.Tables, binlog.TableName(t))
+		o.Tables = append(o.Tables, catalog.TableName(t))
 	}
 	reader, err := binlog.New(o)
 	if err != nil {

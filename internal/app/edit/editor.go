@@ -14,6 +14,8 @@ import (
 	"outbox-relay/checkpoint/kafkastore"
 	"outbox-relay/config"
 	"outbox-relay/internal/app/setup"
+	"outbox-relay/internal/mysql/lease"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/problem/stored"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/relay"
@@ -67,7 +69,7 @@ func (e *Editor) Close() error {
 func (e *Editor) takeLease(ctx context.Context, cfg *config.Config) error {
 	login := setup.Login(cfg)
 	login.Program += " checkpoint"
-	e.lease = relay.NewMySQLLease(setup.LeaseOptions(cfg, login, slog.New(slog.DiscardHandler)))
+	e.lease = lease.New(setup.LeaseOptions(cfg, login, slog.New(slog.DiscardHandler)))
 	ctx, cancel := context.WithCancelCause(ctx)
 	e.release = async.Start(ctx, func(ctx context.Context) { cancel(e.lease.Run(ctx)) })
 	timeout := time.After(leaseTimeout)
@@ -174,7 +176,7 @@ func ResolvePosition(
 func findPosition(
 	ctx context.Context, cfg *config.Config, find func(*binlog.Conn, *binlog.Server) (*gtid.Set, error),
 ) (position *gtid.Set, found *binlog.Server, err error) {
-	err = setup.OnSource(ctx, cfg, func(c *binlog.Conn, l binlog.Login) error {
+	err = setup.OnSource(ctx, cfg, func(c *binlog.Conn, l mysqlconn.Login) error {
 		s, err := c.Server(l.Address)
 		if err != nil {
 			return err

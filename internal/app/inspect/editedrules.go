@@ -9,6 +9,7 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
 	"outbox-relay/internal/app/setup"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/router"
@@ -133,7 +134,7 @@ func rulesByIndex(cfg *config.Config, table router.TableName, foldCase bool) map
 // TablesWithoutRule returns the existing tables that match a name or a pattern, and that no rule of cfg covers.
 func TablesWithoutRule(
 	ctx context.Context, cfg *config.Config, name router.TableName,
-) ([]binlog.TableName, error) {
+) ([]catalog.TableName, error) {
 	rows, err := connectedReader(ctx, cfg)
 	if err != nil {
 		return nil, err
@@ -141,8 +142,8 @@ func TablesWithoutRule(
 	defer rows.Conn.Close()
 
 	foldCase := rows.FoldCase || cfg.Source.IgnoreTableCase
-	found, err := (*binlog.Conn)(rows.Conn).MatchingTables(ctx, setup.ReadTimeout, binlog.TableName(name), foldCase)
-	return slices.DeleteFunc(found, func(t binlog.TableName) bool {
+	found, err := (*binlog.Conn)(rows.Conn).MatchingTables(ctx, setup.ReadTimeout, catalog.TableName(name), foldCase)
+	return slices.DeleteFunc(found, func(t catalog.TableName) bool {
 		return len(setup.RulesCovering(cfg, router.TableName(t), foldCase)) > 0
 	}), err
 }

@@ -14,6 +14,7 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/config"
 	"outbox-relay/internal/app/setup"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/internal/mysql/primary"
@@ -74,7 +75,7 @@ func connectedReader(ctx context.Context, cfg *config.Config) (found *outboxread
 }
 
 func outboxReaderOn(
-	ctx context.Context, cfg *config.Config, c *binlog.Conn, l binlog.Login,
+	ctx context.Context, cfg *config.Config, c *binlog.Conn, l mysqlconn.Login,
 ) (*outboxread.Reader, error) {
 	lowerCase, err := c.Query(ctx, setup.ReadTimeout, "SELECT @@lower_case_table_names")
 	if err != nil {
@@ -89,14 +90,14 @@ func outboxReaderOn(
 	if r.Router, err = router.New(o); err != nil {
 		return nil, err
 	}
-	seen := map[binlog.TableName]bool{}
+	seen := map[catalog.TableName]bool{}
 	for _, pattern := range r.Router.Tables() {
-		names, err := c.MatchingTables(ctx, setup.ReadTimeout, binlog.TableName(pattern), o.FoldCase)
+		names, err := c.MatchingTables(ctx, setup.ReadTimeout, catalog.TableName(pattern), o.FoldCase)
 		if err != nil {
 			return nil, err
 		}
 		if len(names) == 0 && !pattern.IsPattern() {
-			names = append(names, binlog.TableName(pattern)) // reading it fails with the server's reason
+			names = append(names, catalog.TableName(pattern)) // reading it fails with the server's reason
 		}
 		for _, name := range names {
 			if !seen[name] {
@@ -108,7 +109,7 @@ func outboxReaderOn(
 	return r, nil
 }
 
-func outboxTable(cfg *config.Config, name binlog.TableName, foldCase bool) outboxread.Table {
+func outboxTable(cfg *config.Config, name catalog.TableName, foldCase bool) outboxread.Table {
 	rules := setup.RulesCovering(cfg, router.TableName(name), foldCase)
 	timestamp := func(r config.Table) string { return strings.Trim(cmp.Or(r.Timestamp, r.Debezium.Timestamp), "{}") }
 	setsTime := func(r config.Table) bool { return timestamp(r) != "" }

@@ -14,6 +14,7 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
 	"outbox-relay/internal/app/setup"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/readback/audit"
@@ -164,9 +165,9 @@ func tablesOutside(names, others []string) (tables []router.TableName) {
 
 // isAbsent reports whether a server proves that there is no such table. It cannot without a privilege on that name.
 func isAbsent(ctx context.Context, cfg *config.Config, table router.TableName) (absent bool) {
-	_ = setup.SourceRotation(cfg).Try(ctx, func(login binlog.Login) error { // if no server responds, nothing is proved
+	_ = setup.SourceRotation(cfg).Try(ctx, func(login mysqlconn.Login) error { // if no server responds, nothing is proved
 		return mysqlconn.With(ctx, login, func(c *mysqlconn.Conn) error {
-			_, err := c.Rows(ctx, setup.ReadTimeout, "SELECT 1 FROM "+sqlname.QuoteTable(binlog.TableName(table))+" LIMIT 0")
+			_, err := c.Rows(ctx, setup.ReadTimeout, "SELECT 1 FROM "+sqlname.QuoteTable(catalog.TableName(table))+" LIMIT 0")
 			if absent = mysqlconn.TableMissing(err); mysqlconn.Refused(err) {
 				return nil
 			}

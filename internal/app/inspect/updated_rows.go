@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"slices"
 
-	"outbox-relay/binlog"
 	"outbox-relay/config"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/cleanup/afterpublish"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/problem/rowlist"
 	"outbox-relay/internal/readback/outboxread"
@@ -43,7 +43,7 @@ func (in *Inspector) UpdatedRows(ctx context.Context, s outboxread.Selection) (*
 	}
 	lists := slices.DeleteFunc(c.Updated, func(n rowlist.TableRows) bool {
 		table, err := router.ParseTableName(n.Table)
-		return err != nil || len(n.IDs) == 0 || !s.Covers(binlog.TableName(table))
+		return err != nil || len(n.IDs) == 0 || !s.Covers(catalog.TableName(table))
 	})
 	return &UpdatedRows{RowLists: lists, inspector: in, rules: setup.MarkRules(in.cfg)}, nil
 }
@@ -59,7 +59,7 @@ func (u *UpdatedRows) Named() *outboxread.IDSelection {
 
 // Add notes a row that is being published.
 func (u *UpdatedRows) Add(row *outboxread.Row) {
-	table := binlog.TableName{Schema: row.Table.Schema, Name: row.Table.Name}
+	table := catalog.TableName{Schema: row.Table.Schema, Name: row.Table.Name}
 	policy, _ := u.rules.PolicyOf(table, u.inspector.rows.FoldCase)
 	if policy.Action != outbox.None {
 		u.published.Add(&row.Row)

@@ -14,6 +14,7 @@ import (
 	"outbox-relay/internal/adopt/production"
 	"outbox-relay/internal/adopt/scaffold"
 	"outbox-relay/internal/app/setup"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/relay/preflight"
 )
@@ -32,7 +33,7 @@ type Proposed struct {
 // Propose inspects the tables on the first address of base that accepts a connection. Unless preview is nil, it
 // receives comments that show a row of each table as a record. It contacts Kafka only if old has topics.
 func Propose(
-	ctx context.Context, base *config.Config, tables []binlog.TableName, preview io.Writer, old OldSender,
+	ctx context.Context, base *config.Config, tables []catalog.TableName, preview io.Writer, old OldSender,
 	forProduction bool,
 ) (Proposed, error) {
 	conn, err := dialFirst(ctx, base)
@@ -152,4 +153,4 @@ func dialFirst(ctx context.Context, cfg *config.Config) (_ *mysqlconn.Conn, fail
 }
 
 // ProposeName returns a name for a relay of these tables.
-func ProposeName(tables []binlog.TableName) string { return scaffold.Name(tables) }
+func ProposeName(tables []catalog.TableName) string { return scaffold.Name(tables) }

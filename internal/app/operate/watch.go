@@ -7,13 +7,13 @@ import (
 	"slices"
 	"time"
 
-	"outbox-relay/binlog"
 	"outbox-relay/config"
 	"outbox-relay/internal/adopt/scaffold"
 	"outbox-relay/internal/adopt/watch"
 	"outbox-relay/internal/app/inspect"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/kafka/kafkaread"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/router"
 )
@@ -23,17 +23,17 @@ const watchRow, watchBuffer = 4 << 20, 16 << 20
 
 // WatchedTable is a table that another relay publishes. The user may overrule what is guessed of it.
 type WatchedTable struct {
-	Name       binlog.TableName
+	Name       catalog.TableName
 	TimeColumn string
 	Zone       *time.Location // of its DATETIME values; nil for the server's
 	Pending    string         // see watch.Table
 	Where      string         // likewise
 	// OtherOutboxes are the tables and patterns that a relay's configuration names, if watch has found one.
-	OtherOutboxes []binlog.TableName
+	OtherOutboxes []catalog.TableName
 }
 
 // RuleTopics returns the topics of the rules that cover a table. There are none if the rules are invalid.
-func RuleTopics(cfg *config.Config, table binlog.TableName) watch.RuleTopics {
+func RuleTopics(cfg *config.Config, table catalog.TableName) watch.RuleTopics {
 	routes := setup.Routes(cfg)
 	rules, err := router.New(routes)
 	if err != nil {
@@ -96,7 +96,7 @@ func watchedTable(s *scaffold.Survey) watch.Table {
 	return t
 }
 
-func surveyTable(ctx context.Context, base *config.Config, name binlog.TableName) (*scaffold.Survey, error) {
+func surveyTable(ctx context.Context, base *config.Config, name catalog.TableName) (*scaffold.Survey, error) {
 	conn, err := dialFirst(ctx, base)
 	if err != nil {
 		return nil, err

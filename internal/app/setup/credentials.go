@@ -7,7 +7,7 @@ import (
 
 	"outbox-relay/config"
 	"outbox-relay/internal/app/authtoken"
-	"outbox-relay/relay/kafka"
+	"outbox-relay/internal/kafka/conn"
 )
 
 // tokenSources maps login settings to their source. Options are built again for each session, probe and reload, and
@@ -32,9 +32,9 @@ func sourcePassword(s *config.Source) func(context.Context) (string, error) {
 	return mysqlPassword(s.User, s.Password, s.Auth, s.AWS)
 }
 
-func kafkaLogin(k *config.Kafka) kafka.SASL {
+func kafkaLogin(k *config.Kafka) conn.SASL {
 	s := k.SASL
-	login := kafka.SASL{Mechanism: s.Mechanism, User: s.User, Secret: s.Password.Read, Extensions: s.OAuth.Extensions}
+	login := conn.SASL{Mechanism: s.Mechanism, User: s.User, Secret: s.Password.Read, Extensions: s.OAuth.Extensions}
 	login.SecretKey = passwordKey("kafka.sasl", s.Password)
 	login.Keytab, login.ServiceName, login.KerberosConfig = s.Kerberos.Keytab, s.Kerberos.ServiceName, s.Kerberos.Config
 	switch {

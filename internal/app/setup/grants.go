@@ -4,8 +4,8 @@ import (
 	"slices"
 	"strings"
 
-	"outbox-relay/binlog"
 	"outbox-relay/config"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/servercheck"
 	"outbox-relay/internal/table/outbox"
 	"outbox-relay/relay/preflight"
@@ -46,7 +46,7 @@ func SourceGrants(cfg *config.Config) (grants []preflight.Grant) {
 }
 
 // writeGrants returns the privileges that polling, marking and deleting need for a table or a pattern.
-func writeGrants(cfg *config.Config, name binlog.TableName, policy outbox.Policy) (grants []preflight.Grant) {
+func writeGrants(cfg *config.Config, name catalog.TableName, policy outbox.Policy) (grants []preflight.Grant) {
 	add := func(privileges, on, why string) {
 		grants = append(grants, preflight.Grant{Privileges: privileges, On: on, Why: why})
 	}

@@ -3,8 +3,8 @@ package setup
 import (
 	"slices"
 
-	"outbox-relay/binlog"
 	"outbox-relay/config"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/servercheck"
 	"outbox-relay/internal/problem"
@@ -16,7 +16,7 @@ import (
 
 // DeniedGrants returns what gives the running relay the statements that check would print for each table.
 func DeniedGrants(cfg *config.Config) trouble.Grants {
-	return func(c *mysqlconn.Conn, tables []binlog.TableName) (steps problem.Steps) {
+	return func(c *mysqlconn.Conn, tables []catalog.TableName) (steps problem.Steps) {
 		server, err := servercheck.InspectAccount(servercheck.On(c))
 		if err != nil {
 			return problem.Steps{problem.GrantsStep()}
@@ -41,7 +41,7 @@ func GrantSteps(cfg *config.Config, server *servercheck.Report, table router.Tab
 		}
 		target := r.Table
 		if server.IgnoresPatternGrant(servercheck.Table(target)) {
-			target = binlog.TableName(table)
+			target = catalog.TableName(table)
 		}
 		for _, g := range tableGrants(cfg, server, target, r.Policy) {
 			if step := problem.Run(problem.Fix, g.Why, g.SQL(server.Account)); !slices.Contains(steps, step) {
@@ -54,7 +54,7 @@ func GrantSteps(cfg *config.Config, server *servercheck.Report, table router.Tab
 
 // tableGrants returns those of SourceGrants and MariaDBGrants that work on one table or pattern needs on the server.
 func tableGrants(
-	cfg *config.Config, server *servercheck.Report, table binlog.TableName, policy outbox.Policy,
+	cfg *config.Config, server *servercheck.Report, table catalog.TableName, policy outbox.Policy,
 ) []preflight.Grant {
 	grants := writeGrants(cfg, table, policy)
 	if policy.MinimalRowImage && server.MariaDB() {

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"outbox-relay/binlog"
 	"outbox-relay/config"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/table/pendingrows"
 	"outbox-relay/router"
 )
@@ -23,7 +23,7 @@ func PollOptions(cfg *config.Config, log *slog.Logger) pendingrows.Options {
 	return pendingrows.Options{
 		Name: cfg.Name, Routes: Routes(cfg), Marking: MarkRules(cfg), Logger: log, Grants: DeniedGrants(cfg),
 		Primary: PrimaryOf(cfg), Cluster: fmt.Sprint(slices.Sorted(slices.Values(cfg.Kafka.Brokers))),
-		Settings: func(table binlog.TableName, foldCase bool) pendingrows.Settings {
+		Settings: func(table catalog.TableName, foldCase bool) pendingrows.Settings {
 			return PollSettings(RulesCovering(cfg, router.TableName(table), foldCase))
 		},
 		Interval: cmp.Or(cfg.Source.Poll.Interval, defaultPollInterval),

@@ -19,6 +19,8 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/checkpoint/filestore"
 	"outbox-relay/config"
+	"outbox-relay/internal/mysql/catalog"
+	"outbox-relay/internal/mysql/lease"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/support/timearg"
 	"outbox-relay/relay"
@@ -26,8 +28,8 @@ import (
 )
 
 // Login returns the credentials for the source, without an address.
-func Login(cfg *config.Config) binlog.Login {
-	return binlog.Login{
+func Login(cfg *config.Config) mysqlconn.Login {
+	return mysqlconn.Login{
 		User: cfg.Source.User, Password: sourcePassword(&cfg.Source),
 		TLS:         observedTLS(cfg.Source.TLS, cfg.Source.Addresses...),
 		TLSOptional: cfg.Source.TLS.Mode == config.TLSPreferred, Program: "outbox-relay " + cfg.Name,
@@ -37,7 +39,7 @@ func Login(cfg *config.Config) binlog.Login {
 }
 
 // OnSource calls f with a connection to each server of the source in turn, until it succeeds.
-func OnSource(ctx context.Context, cfg *config.Config, f func(*binlog.Conn, binlog.Login) error) error {
+func OnSource(ctx context.Context, cfg *config.Config, f func(*binlog.Conn, mysqlconn.Login) error) error {
 	return SourceRotation(cfg).First(ctx, func(c *mysqlconn.Conn) error {
 		return f((*binlog.Conn)(c), c.Login())
 	})
@@ -60,8 +62,8 @@ func passwordKey(section string, password config.Secret) string {
 }
 
 // LeaseOptions say where the leader lease is.
-func LeaseOptions(cfg *config.Config, login binlog.Login, log *slog.Logger) relay.LeaseOptions {
-	return relay.LeaseOptions{
+func LeaseOptions(cfg *config.Config, login mysqlconn.Login, log *slog.Logger) lease.Options {
+	return lease.Options{
 		Name: cfg.Name, Login: login, Addresses: cfg.Source.Addresses, Logger: log,
 		Primary: cfg.Source.ReadFrom == config.ReadFromPrimary,
 	}
@@ -103,7 +105,7 @@ func PositionAt(ctx context.Context, cfg *config.Config, start string, log *slog
 }
 
 func startOptions(cfg *config.Config, start string, log *slog.Logger) binlog.StartOptions {
-	var tables []binlog.TableName
+	var tables []catalog.TableName
 	for _, t := range cfg.Tables {
 		tables = append(tables, binlogName(t.Table))
 	}
@@ -141,15 +143,15 @@ func errNoStart(cfg *config.Config) error {
 }
 
 // ownTable returns the checkpoint table if it is on the source. Otherwise a table of that name is not the relay's.
-func ownTable(cfg *config.Config) binlog.TableName {
+func ownTable(cfg *config.Config) catalog.TableName {
 	if cfg.Checkpoint.Store != config.StoreMySQL || len(cfg.Checkpoint.Addresses) > 0 {
-		return binlog.TableName{}
+		return catalog.TableName{}
 	}
 	return binlogName(cfg.Checkpoint.Table)
 }
 
 // OutboxTables returns cfg.OutboxTables as the binlog reader takes them.
-func OutboxTables(cfg *config.Config) (names []binlog.TableName) {
+func OutboxTables(cfg *config.Config) (names []catalog.TableName) {
 	for _, t := range cfg.OutboxTables() {
 		names = append(names, binlogName(t))
 	}
@@ -161,9 +163,9 @@ func OpenSource(
 	cfg *config.Config, rules *router.Router, start *gtid.Set, hooks relay.SourceHooks,
 	log *slog.Logger, reg prometheus.Registerer,
 ) (relay.Source, error) {
-	var watched, allowed []binlog.TableName
+	var watched, allowed []catalog.TableName
 	for _, t := range rules.Tables() {
-		watched = append(watched, binlog.TableName(t))
+		watched = append(watched, catalog.TableName(t))
 	}
 	for _, t := range hooks.Former {
 		if len(RulesCovering(cfg, router.TableName(t), true)) == 0 && !slices.Contains(watched, t) {
@@ -171,7 +173,7 @@ func OpenSource(
 		}
 	}
 	if only := router.TableName(hooks.Only); only.Name != "" && len(RulesCovering(cfg, only, false)) > 0 {
-		watched = []binlog.TableName{hooks.Only}
+		watched = []catalog.TableName{hooks.Only}
 	}
 	for _, t := range cfg.Source.AllowStatementWrites {
 		allowed = append(allowed, binlogName(t))

@@ -11,6 +11,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/checks"
@@ -27,7 +28,7 @@ func SnapshotTables(cfg *config.Config, names []string) (out []snapshot.Table) {
 		if err != nil {
 			continue
 		}
-		one := snapshot.Table{Name: binlog.TableName{Schema: n.Schema, Name: n.Name}, ID: name}
+		one := snapshot.Table{Name: catalog.TableName{Schema: n.Schema, Name: n.Name}, ID: name}
 		rules := slices.Concat(RulesCovering(cfg, n, false), RulesCovering(cfg, n, true))
 		if len(rules) > 0 {
 			s := rules[0].Snapshot
@@ -76,8 +77,8 @@ func NameOf(t config.TableName) string {
 }
 
 // binlogName converts a table or pattern of the configuration to the type that the binlog reader uses.
-func binlogName(t config.TableName) binlog.TableName {
-	return binlog.TableName{Schema: t.Schema, Name: t.Table}
+func binlogName(t config.TableName) catalog.TableName {
+	return catalog.TableName{Schema: t.Schema, Name: t.Table}
 }
 
 // NamesIn are the tables of which a snapshot has rows to read or has read them.
@@ -115,7 +116,7 @@ func TablesOf(ctx context.Context, cfg *config.Config, log *slog.Logger, names [
 }
 
 // TablesNow asks once. Each table comes once, in the order of the names.
-func TablesNow(ctx context.Context, cfg *config.Config, login binlog.Login, names []string) ([]string, error) {
+func TablesNow(ctx context.Context, cfg *config.Config, login mysqlconn.Login, names []string) ([]string, error) {
 	var out []string
 	add := func(name string) {
 		if !slices.Contains(out, name) {
@@ -142,8 +143,8 @@ func TablesNow(ctx context.Context, cfg *config.Config, login binlog.Login, name
 // Matching returns the tables that match a pattern on any reachable server, possibly with repeats. One server's list
 // is not enough: a stale replica may lack a table, whose existing rows would then never be published.
 func Matching(
-	ctx context.Context, cfg *config.Config, login binlog.Login, pattern router.TableName,
-) (found []binlog.TableName, err error) {
+	ctx context.Context, cfg *config.Config, login mysqlconn.Login, pattern router.TableName,
+) (found []catalog.TableName, err error) {
 	servers := mysqlconn.NewRotation(login, cfg.Source.Addresses).Servers(ctx)
 	var errs []error
 	for _, l := range servers {
@@ -164,7 +165,7 @@ func Matching(
 
 func matchingOn(
 	ctx context.Context, conn *mysqlconn.Conn, p router.TableName, primary bool,
-) ([]binlog.TableName, error) {
+) ([]catalog.TableName, error) {
 	c := (*binlog.Conn)(conn)
 	l := conn.Login()
 	s, err := c.Server(l.At())
@@ -174,18 +175,18 @@ func matchingOn(
 	if primary && s.ReadOnly {
 		return nil, fmt.Errorf("the server at %s is read-only and source.read_from is primary", l.At())
 	}
-	return c.MatchingTables(ctx, ReadTimeout, binlog.TableName{Schema: p.Schema, Name: p.Name}, s.FoldCase)
+	return c.MatchingTables(ctx, ReadTimeout, catalog.TableName{Schema: p.Schema, Name: p.Name}, s.FoldCase)
 }
 
 // snapshotFaults returns a ConfigError if a snapshot could not read the tables.
-func snapshotFaults(ctx context.Context, cfg *config.Config, login binlog.Login, names []string) error {
+func snapshotFaults(ctx context.Context, cfg *config.Config, login mysqlconn.Login, names []string) error {
 	names, err := TablesNow(ctx, cfg, login, names)
 	if err != nil {
 		return nil // what comes next waits for a server
 	}
 	var found []snapshot.Found
 	// If no server responds, the snapshot waits for one and checks the tables then.
-	_ = mysqlconn.NewRotation(login, cfg.Source.Addresses).Try(ctx, func(l binlog.Login) (err error) {
+	_ = mysqlconn.NewRotation(login, cfg.Source.Addresses).Try(ctx, func(l mysqlconn.Login) (err error) {
 		found, err = snapshot.Check(ctx, l, SnapshotTables(cfg, names))
 		return err
 	})

@@ -9,10 +9,10 @@ import (
 	"testing"
 	"time"
 
-	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/snapshot"
 )
@@ -27,7 +27,7 @@ func TestSnapshotAndTableDiscoveryTryEveryIPOfAName(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	login := binlog.Login{
+	login := mysqlconn.Login{
 		User:   "root",
 		Lookup: func(context.Context, string) ([]string, error) { return []string{"192.0.2.1", "192.0.2.2"}, nil },
 		Dial: func(ctx context.Context, network, address string) (net.Conn, error) {

@@ -9,6 +9,7 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/app/inspect"
 	"outbox-relay/internal/app/setup"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/support/timearg"
@@ -44,7 +45,7 @@ func omittedRows(ctx context.Context, cfg *config.Config, tables []string, rows 
 	found.To, _ = timearg.Parse(cfg.Source.Start, time.Now()) // zero unless it is an age
 	names, err := setup.TablesNow(ctx, cfg, setup.Login(cfg), tables)
 	if err == nil {
-		err = setup.OnSource(ctx, cfg, func(c *binlog.Conn, l binlog.Login) (err error) {
+		err = setup.OnSource(ctx, cfg, func(c *binlog.Conn, l mysqlconn.Login) (err error) {
 			var logged time.Time
 			if !purged { // the binlog may have been reset
 				s, err := c.Server(l.At())
@@ -89,15 +90,15 @@ func usedTables(
 		if err != nil {
 			return nil, err
 		}
-		about := "SELECT 1 FROM information_schema.TABLES WHERE TABLE_SCHEMA = " + binlog.Literal(n.Schema) +
-			" AND TABLE_NAME = " + binlog.Literal(n.Name)
+		about := "SELECT 1 FROM information_schema.TABLES WHERE TABLE_SCHEMA = " + sqlname.Literal(n.Schema) +
+			" AND TABLE_NAME = " + sqlname.Literal(n.Name)
 		query := fmt.Sprintf("SELECT (EXISTS (SELECT 1 FROM %s) OR EXISTS (%s AND %s))",
 			sqlname.QuoteTable(n), about, written)
 		if !before.IsZero() {
 			query += fmt.Sprintf(" AND NOT EXISTS (%s AND UNIX_TIMESTAMP(CREATE_TIME) >= %d)", about, before.Unix())
 		}
 		has, err := c.Query(ctx, setup.ReadTimeout, query)
-		if err != nil && !binlog.TableMissing(err) {
+		if err != nil && !mysqlconn.TableMissing(err) {
 			return nil, fmt.Errorf("reading %s: %w", name, err)
 		}
 		if has == "1" {

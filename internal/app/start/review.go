@@ -65,7 +65,7 @@ func Review(
 
 // reviewedServer returns the server with which to compare Kafka's positions, or nil.
 func reviewedServer(ctx context.Context, cfg *config.Config, f setup.RunOptions) (server *binlog.Server) {
-	_ = setup.OnSource(ctx, cfg, func(conn *binlog.Conn, l binlog.Login) (err error) {
+	_ = setup.OnSource(ctx, cfg, func(conn *binlog.Conn, l mysqlconn.Login) (err error) {
 		if server, err = conn.Server(l.At()); err == nil && server.ReadOnly {
 			return errors.New("a replica may lag, so another server is better")
 		}
@@ -168,7 +168,7 @@ func markedRows(ctx context.Context, cfg *config.Config, s *binlog.Server) (evid
 	ctx, cancel := context.WithTimeout(ctx, reviewTimeout)
 	defer cancel()
 	rules := setup.MarkRules(cfg)
-	_ = setup.OnSource(ctx, cfg, func(c *binlog.Conn, _ binlog.Login) error {
+	_ = setup.OnSource(ctx, cfg, func(c *binlog.Conn, _ mysqlconn.Login) error {
 		names, err := rules.Tables(ctx, (*mysqlconn.Conn)(c), s.FoldCase)
 		for _, name := range names {
 			t, err := rules.Describe(ctx, (*mysqlconn.Conn)(c), name, s.FoldCase)

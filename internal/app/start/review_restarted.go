@@ -88,7 +88,7 @@ func ReviewIDs(
 	defer cancel()
 	var started time.Time
 	var forgot bool
-	_ = setup.OnSource(ctx, cfg, func(c *binlog.Conn, l binlog.Login) (err error) {
+	_ = setup.OnSource(ctx, cfg, func(c *binlog.Conn, l mysqlconn.Login) (err error) {
 		if started, err = lastStart(ctx, c); err != nil {
 			return err
 		}

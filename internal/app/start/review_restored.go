@@ -14,6 +14,7 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/kafka/conn"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/problem/stored"
@@ -82,7 +83,7 @@ func continuesAfterRestore(ctx context.Context, cfg *config.Config, c *checkpoin
 	if i < 0 || c.Last != nil {
 		return false
 	}
-	_ = setup.OnSource(ctx, cfg, func(conn *binlog.Conn, l binlog.Login) error {
+	_ = setup.OnSource(ctx, cfg, func(conn *binlog.Conn, l mysqlconn.Login) error {
 		s, err := conn.Server(l.At())
 		if err != nil {
 			return err
@@ -125,7 +126,7 @@ func (u *undone) read(ctx context.Context, cfg *config.Config, depth int64) erro
 
 // onServer calls work with a new connection to the address of u.server.
 func (u *undone) onServer(ctx context.Context, cfg *config.Config, work func(*binlog.Conn) error) error {
-	return setup.OnSource(ctx, cfg, func(c *binlog.Conn, l binlog.Login) error {
+	return setup.OnSource(ctx, cfg, func(c *binlog.Conn, l mysqlconn.Login) error {
 		if l.At() != u.server.Address {
 			return fmt.Errorf("it is not %s", u.server.Address)
 		}

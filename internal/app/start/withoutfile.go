@@ -19,6 +19,8 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/app/inspect"
 	"outbox-relay/internal/app/setup"
+	"outbox-relay/internal/mysql/catalog"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
@@ -155,16 +157,16 @@ func lacksTables(ctx context.Context, cfg *config.Config, c *checkpoint.Checkpoi
 		return false
 	}
 
-	var denied []binlog.TableName
-	_ = setup.OnSource(ctx, cfg, func(conn *binlog.Conn, l binlog.Login) error {
+	var denied []catalog.TableName
+	_ = setup.OnSource(ctx, cfg, func(conn *binlog.Conn, l mysqlconn.Login) error {
 		mayExist := func(name string) bool {
 			table, _ := router.ParseTableName(name) // it is from a valid rule
 			_, err := conn.Rows(ctx, setup.ReadTimeout, "SELECT 1 FROM "+sqlname.QuoteTable(table)+" LIMIT 0")
-			if binlog.TableDenied(err) {
-				denied = append(denied, binlog.TableName(table))
+			if mysqlconn.TableDenied(err) {
+				denied = append(denied, catalog.TableName(table))
 				return false
 			}
-			return !binlog.TableMissing(err)
+			return !mysqlconn.TableMissing(err)
 		}
 		server, err := conn.Server(l.At())
 		lacks = err == nil && (c.SourceUUID == "" || hasHistoryOf(server, c)) && !slices.ContainsFunc(names, mayExist)
@@ -174,7 +176,7 @@ func lacksTables(ctx context.Context, cfg *config.Config, c *checkpoint.Checkpoi
 }
 
 // hasNoInsertAfter reports whether the binlog could be read from start to its end, and has no INSERT into tables.
-func hasNoInsertAfter(ctx context.Context, cfg *config.Config, start *gtid.Set, tables []binlog.TableName) bool {
+func hasNoInsertAfter(ctx context.Context, cfg *config.Config, start *gtid.Set, tables []catalog.TableName) bool {
 	cfg = setup.ForDryRun(cfg) // a replica identity of its own
 
 	// A reader needs either a watched table or SchemaChanged.

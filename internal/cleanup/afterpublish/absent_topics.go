@@ -10,6 +10,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
 	"outbox-relay/internal/cleanup"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/table/rowscan"
 	"outbox-relay/router"
 )
@@ -68,7 +69,7 @@ type topicRules struct {
 
 // newTopicRules collects the rules of all rule periods that apply to table t, and binds them to the table's current
 // columns. writtenAs is the table's name in the binlog, which differs from t.Name after a rename.
-func (o *Options) newTopicRules(t *Table, writtenAs binlog.TableName, columns *event.Table) *topicRules {
+func (o *Options) newTopicRules(t *Table, writtenAs catalog.TableName, columns *event.Table) *topicRules {
 	var found topicRules
 	for i := range o.Eras {
 		for _, rule := range o.Eras[i].Routes.Rules {

@@ -7,10 +7,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/cleanup"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/problem/rowlist"
@@ -18,7 +18,7 @@ import (
 )
 
 var (
-	orders  = binlog.TableName{Schema: "app", Name: "o"}
+	orders  = catalog.TableName{Schema: "app", Name: "o"}
 	delays  = outbox.Policy{Action: outbox.Delete, Swept: true, Delay: time.Hour}
 	retains = outbox.Policy{Action: outbox.Mark, Retention: time.Hour}
 )
@@ -31,11 +31,11 @@ type world struct {
 	lostInSurvey                                   bool
 }
 
-func (w *world) Releases(gtid.GTID) bool      { return !w.unaudited }
-func (*world) Unread(binlog.TableName) string { return "" }
-func (w *world) Absent(string) bool           { return w.absent }
+func (w *world) Releases(gtid.GTID) bool       { return !w.unaudited }
+func (*world) Unread(catalog.TableName) string { return "" }
+func (w *world) Absent(string) bool            { return w.absent }
 
-func (w *world) ReleasedThrough(binlog.TableName) time.Time {
+func (w *world) ReleasedThrough(catalog.TableName) time.Time {
 	if w.unaudited {
 		return time.Time{}
 	}

@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
-	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/mysql/catalog"
 )
 
 // This file keeps the cleanup behind the audit. If the audit finds that a row is missing from Kafka, the row must still
@@ -21,10 +21,10 @@ type AuditProgress interface {
 	Releases(gtid.GTID) bool
 	// ReleasedThrough returns the time up to which the audit has checked the published rows of a table, or the zero time
 	// if it has checked none.
-	ReleasedThrough(binlog.TableName) time.Time
+	ReleasedThrough(catalog.TableName) time.Time
 	// Unread returns an SQL condition for the rows of a table that the audit has not read yet, or "". Those rows must not
 	// be deleted, whatever their timestamps say.
-	Unread(binlog.TableName) string
+	Unread(catalog.TableName) string
 }
 
 // exceptUnaudited returns an SQL condition, starting with " AND", that excludes the rows that the audit has not read.

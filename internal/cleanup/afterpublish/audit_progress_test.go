@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/testkit/sandbox"
 )
@@ -15,9 +15,9 @@ import (
 // auditedThrough is an audit that has released the rows up to a time.
 type auditedThrough time.Time
 
-func (auditedThrough) Releases(gtid.GTID) bool                      { return false }
-func (a auditedThrough) ReleasedThrough(binlog.TableName) time.Time { return time.Time(a) }
-func (auditedThrough) Unread(binlog.TableName) string               { return "" }
+func (auditedThrough) Releases(gtid.GTID) bool                       { return false }
+func (a auditedThrough) ReleasedThrough(catalog.TableName) time.Time { return time.Time(a) }
+func (auditedThrough) Unread(catalog.TableName) string               { return "" }
 
 // auditedBut is an audit that has yet to read the rows of a condition.
 type auditedBut struct {
@@ -26,7 +26,7 @@ type auditedBut struct {
 	unread string
 }
 
-func (a auditedBut) Unread(binlog.TableName) string { return a.unread }
+func (a auditedBut) Unread(catalog.TableName) string { return a.unread }
 
 func TestRetentionKeepsAnUnauditedRowWithAnOldTime(t *testing.T) {
 	t.Parallel()

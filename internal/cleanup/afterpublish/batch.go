@@ -13,6 +13,7 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/value"
 	"outbox-relay/internal/cleanup"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/table/outbox"
@@ -41,10 +42,10 @@ const (
 // A batch describes the columns as they were when the rows were read, and its checksums are computed from those. After
 // an ALTER TABLE, they can differ from the columns of the Table for which a statement is built.
 type batch struct {
-	Table   binlog.TableName `json:"table"`
-	Key     []string         `json:"key"` // the names of the primary key's columns
-	Columns []checksumColumn `json:"columns"`
-	Rows    []*row           `json:"rows"`
+	Table   catalog.TableName `json:"table"`
+	Key     []string          `json:"key"` // the names of the primary key's columns
+	Columns []checksumColumn  `json:"columns"`
+	Rows    []*row            `json:"rows"`
 
 	source          *event.Table     // the table's columns when the rows were read
 	bytes           int              // the total size of the original rows
@@ -141,8 +142,8 @@ func columnsAsPrintedBy(t *Table, source *event.Table) *event.Table {
 	return &printed
 }
 
-func tableNameOf(t *event.Table) binlog.TableName {
-	return binlog.TableName{Schema: t.Schema, Name: t.Name}
+func tableNameOf(t *event.Table) catalog.TableName {
+	return catalog.TableName{Schema: t.Schema, Name: t.Name}
 }
 
 func (b *batch) isFull() bool { return len(b.Rows) >= maxBatchRows || b.bytes >= maxBatchBytes }

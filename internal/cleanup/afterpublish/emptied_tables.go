@@ -6,6 +6,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/ddl"
 )
 
@@ -21,7 +22,7 @@ import (
 type emptiedTables map[string]*gtid.Set
 
 // emptiedKey returns the map key for a table. foldCase is set if the server ignores the case of table names.
-func emptiedKey(table binlog.TableName, foldCase bool) string {
+func emptiedKey(table catalog.TableName, foldCase bool) string {
 	if foldCase {
 		return strings.ToLower(table.String())
 	}
@@ -35,7 +36,7 @@ func (m *Marker) SchemaChanged(change binlog.SchemaChange) {
 	defer m.mu.Unlock()
 
 	for _, e := range change.Effects {
-		table := binlog.TableName(e.Table)
+		table := catalog.TableName(e.Table)
 		emptiesTable := e.Kind == ddl.Truncate || e.Kind == ddl.Drop
 		if !emptiesTable || m.o.policyOf(table, change.FoldCase).Delay == 0 {
 			continue

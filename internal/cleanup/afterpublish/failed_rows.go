@@ -8,6 +8,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/internal/cleanup"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/table/rowscan"
 )
 
@@ -64,11 +65,11 @@ func (f *FailedRows) Close() { f.w.close() }
 
 // Tables returns the tables in which MarkOrDelete has an effect. Those are the tables with an after_publish action,
 // except where only the sweeper may delete such rows (Policy.Swept, which the audit or a delayed delete sets).
-func (f *FailedRows) Tables(ctx context.Context) (tables []binlog.TableName, err error) {
+func (f *FailedRows) Tables(ctx context.Context) (tables []catalog.TableName, err error) {
 	err = f.w.withConnection(ctx, func() (err error) {
 		rules, foldCase := f.w.o.Rules, f.w.session.FoldCase
 		tables, err = rules.Tables(ctx, f.w.session.Conn, foldCase)
-		tables = slices.DeleteFunc(tables, func(table binlog.TableName) bool {
+		tables = slices.DeleteFunc(tables, func(table catalog.TableName) bool {
 			policy, _ := rules.PolicyOf(table, foldCase)
 			return policy.Swept
 		})
@@ -78,7 +79,7 @@ func (f *FailedRows) Tables(ctx context.Context) (tables []binlog.TableName, err
 }
 
 // Each calls visit for each failed row of a table, in key order. It skips rows with a value that cannot be decoded.
-func (f *FailedRows) Each(ctx context.Context, table binlog.TableName, visit func(*FailedRow) error) error {
+func (f *FailedRows) Each(ctx context.Context, table catalog.TableName, visit func(*FailedRow) error) error {
 	// The scan is declared outside withTable, so that a retry on a new connection continues at the same page.
 	var scan keyScan
 	_, err := f.w.withTable(ctx, table, func(t *Table) error {

@@ -7,9 +7,9 @@ import (
 	"slices"
 	"time"
 
-	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/cleanup"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
@@ -112,7 +112,7 @@ func (f *follower) postponeBatch(b *batch, err error) bool {
 }
 
 // recordTableError counts and logs the error of a table, and stores it for the status and for the retry backoff.
-func (m *Marker) recordTableError(name binlog.TableName, err error) {
+func (m *Marker) recordTableError(name catalog.TableName, err error) {
 	// A missing table is not reported, because dropping a tenant's tables is routine.
 	if errors.Is(err, errTableMissing) {
 		return
@@ -138,7 +138,7 @@ func (m *Marker) countWaitingRows() (n int) {
 
 // doneForAllTables returns the transactions of which the current follower has written every row, and the tables for
 // which it has postponed rows of later transactions. mu must be held, and a follower must be running.
-func (m *Marker) doneForAllTables() (done *gtid.Set, postponed []binlog.TableName) {
+func (m *Marker) doneForAllTables() (done *gtid.Set, postponed []catalog.TableName) {
 	done = m.cursor.done
 	for name, t := range m.failingTables {
 		if t.doneBefore != nil {
@@ -153,7 +153,7 @@ func (m *Marker) doneForAllTables() (done *gtid.Set, postponed []binlog.TableNam
 // The result is the oldest segment with work to do, or else the newest segment. A segment has no work if it was read to
 // its end and only waits for tables that are still failing.
 func (m *Marker) nextSegment() *binlogSegment {
-	works := func(name binlog.TableName) bool { return m.failingTables[name] == nil }
+	works := func(name catalog.TableName) bool { return m.failingTables[name] == nil }
 	for _, s := range m.progress.Segments {
 		// There is work if no table was postponed, if the other tables are not finished, or if a waiting table works again.
 		if s.PartlyDone == nil || !s.endsWithin(s.PartlyDone) || slices.ContainsFunc(s.WaitingTables, works) {
@@ -171,7 +171,7 @@ func (m *Marker) retryFailingTables(ctx context.Context) error {
 
 	for {
 		m.mu.Lock()
-		names := slices.SortedFunc(maps.Keys(m.failingTables), binlog.TableName.Compare)
+		names := slices.SortedFunc(maps.Keys(m.failingTables), catalog.TableName.Compare)
 		// Follow the relay to the server from which it reads. m.login is nil until the relay has connected.
 		if m.login != nil {
 			w.primary = m.o.Primary.ForRowsOf(*m.login)
@@ -208,7 +208,7 @@ func (m *Marker) retryFailingTables(ctx context.Context) error {
 //
 // If the table was found missing, it does nothing until the relay has read far enough to know whether the table was
 // dropped or renamed. If the table is still missing then, writeBinlogBatch leaves the rows alone and returns nil.
-func (m *Marker) writePostponedBatches(ctx context.Context, w *writer, name binlog.TableName) error {
+func (m *Marker) writePostponedBatches(ctx context.Context, w *writer, name catalog.TableName) error {
 	for {
 		m.mu.Lock()
 		t := m.failingTables[name]
@@ -240,7 +240,7 @@ func (m *Marker) writePostponedBatches(ctx context.Context, w *writer, name binl
 // dropWrittenBatch removes a table's first postponed batch, which has just been written. If that was the last batch, it
 // removes the table from the failing tables and returns true. It reads needsReread anew, because rows may have been
 // dropped during the write.
-func (m *Marker) dropWrittenBatch(name binlog.TableName, t *failingTable) bool {
+func (m *Marker) dropWrittenBatch(name catalog.TableName, t *failingTable) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 

@@ -12,6 +12,7 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/cleanup"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/router"
 )
@@ -64,7 +65,7 @@ type follower struct {
 	// partlyDone and unfinishedTables are the segment's PartlyDone and WaitingTables from when this follower started. An
 	// earlier follower has already written the transactions in partlyDone, except for the rows of unfinishedTables.
 	partlyDone       *gtid.Set
-	unfinishedTables []binlog.TableName
+	unfinishedTables []catalog.TableName
 
 	read             *gtid.Set // done, plus the transactions whose rows are in batches
 	lastCommitMicros int64     // commit time of the last transaction with rows

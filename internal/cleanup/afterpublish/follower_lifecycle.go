@@ -12,6 +12,7 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/cleanup"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/table/outbox"
 )
@@ -185,7 +186,7 @@ func (m *Marker) newFollower(skipGap bool, cancel func()) (*follower, error) {
 		IgnoreStatementWrites: true, SkipUnknownXA: true, ContinueDiverged: true, SkipGap: skipGap,
 	}
 	for _, t := range rules.Tables() {
-		o.Tables = append(o.Tables, binlog.TableName(t))
+		o.Tables = append(o.Tables, catalog.TableName(t))
 	}
 	reader, err := m.o.OpenReader(o)
 	if err != nil {

@@ -15,6 +15,7 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/cleanup"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/ddl"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/table/outbox"
@@ -78,7 +79,7 @@ func TestTheFollowerDeletesOnlyRowsThatWerePublished(t *testing.T) {
 		},
 		"a transaction was passed before": {func(s *binlogSegment) { s.PartlyDone = set("1") }, "delete 20, 21"},
 		"it was passed without this table": {
-			func(s *binlogSegment) { s.PartlyDone, s.WaitingTables = set("1"), []binlog.TableName{orders} },
+			func(s *binlogSegment) { s.PartlyDone, s.WaitingTables = set("1"), []catalog.TableName{orders} },
 			"delete 10, 11, 20, 21",
 		},
 		"a row cannot be classified": {func(s *binlogSegment) { s.Unlisted = &unlistedFailures{Transactions: set("1")} }, ""},
@@ -189,7 +190,7 @@ func TestRowsFromBeforeATruncateDoNotDeleteTheirSuccessors(t *testing.T) {
 		"there is no delay":          {kind: ddl.Truncate, table: "o", noDelay: true, want: "123"},
 		"a GTID is used again":       {kind: ddl.Truncate, table: "o", lost: "2", want: "23"},
 	} {
-		o := options(outbox.Rule{Table: binlog.TableName{Schema: "app", Name: "%"}, Policy: delays})
+		o := options(outbox.Rule{Table: catalog.TableName{Schema: "app", Name: "%"}, Policy: delays})
 		if c.noDelay {
 			o.Rules[0].Policy = deletesAtOnce
 		}
@@ -343,7 +344,7 @@ type renamesReadThrough struct {
 }
 
 func (r renamesReadThrough) KnownThrough(at time.Time) bool { return !at.After(r.at) }
-func (renamesReadThrough) RenamedTo(name binlog.TableName) (binlog.TableName, bool) {
+func (renamesReadThrough) RenamedTo(name catalog.TableName) (catalog.TableName, bool) {
 	return name, false
 }
 

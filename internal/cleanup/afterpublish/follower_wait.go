@@ -9,6 +9,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/cleanup"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/support/backoff"
 )
 
@@ -235,7 +236,7 @@ func (m *Marker) followedThrough(now time.Time) time.Time {
 //   - The audit has not advanced past m.caughtUpAt, the moment at which this function first found the session caught
 //     up. That moment is after any snapshot.
 //   - The table is failing, so the follower has postponed its rows.
-func (m *Marker) CleanedThrough(table binlog.TableName) time.Time {
+func (m *Marker) CleanedThrough(table catalog.TableName) time.Time {
 	if m.o.Process().CaughtUp == cleanup.Unmet || m.o.LossHolds() {
 		return time.Time{}
 	}

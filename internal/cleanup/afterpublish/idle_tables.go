@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/catalog"
 )
 
 // This file limits the cost of periodic work when there are many tables, for example one for each of 1,000 tenants.
@@ -18,14 +18,14 @@ const idleTablesPerRound = 20
 // IdleTables chooses the idle tables that a round skips. The zero value is ready to use. It is not safe for concurrent
 // use.
 type IdleTables struct {
-	lastVisit map[binlog.TableName]time.Time // contains only the idle tables
+	lastVisit map[catalog.TableName]time.Time // contains only the idle tables
 }
 
 // TablesToSkip starts a round over the given tables, and returns those that the round should skip. It forgets any table
 // that is not in the list.
-func (t *IdleTables) TablesToSkip(tables []binlog.TableName) map[binlog.TableName]bool {
-	var idle []binlog.TableName
-	visited := map[binlog.TableName]time.Time{}
+func (t *IdleTables) TablesToSkip(tables []catalog.TableName) map[catalog.TableName]bool {
+	var idle []catalog.TableName
+	visited := map[catalog.TableName]time.Time{}
 	for _, table := range tables {
 		if at, ok := t.lastVisit[table]; ok {
 			idle, visited[table] = append(idle, table), at
@@ -33,8 +33,8 @@ func (t *IdleTables) TablesToSkip(tables []binlog.TableName) map[binlog.TableNam
 	}
 	t.lastVisit = visited
 
-	slices.SortStableFunc(idle, func(a, b binlog.TableName) int { return visited[a].Compare(visited[b]) })
-	skipped := map[binlog.TableName]bool{}
+	slices.SortStableFunc(idle, func(a, b catalog.TableName) int { return visited[a].Compare(visited[b]) })
+	skipped := map[catalog.TableName]bool{}
 	for _, table := range idle[min(len(idle), idleTablesPerRound):] {
 		skipped[table] = true
 	}
@@ -42,7 +42,7 @@ func (t *IdleTables) TablesToSkip(tables []binlog.TableName) map[binlog.TableNam
 }
 
 // RecordVisit records whether a visit found a table idle. TablesToSkip must have been called first.
-func (t *IdleTables) RecordVisit(table binlog.TableName, idle bool) {
+func (t *IdleTables) RecordVisit(table catalog.TableName, idle bool) {
 	if idle {
 		t.lastVisit[table] = time.Now()
 	} else {

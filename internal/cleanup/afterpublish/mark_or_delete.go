@@ -11,8 +11,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/table/outbox"
 )
@@ -39,7 +39,7 @@ type RefusedDeleteLog struct{ lastWarning time.Time }
 
 // Warn logs that the server refused to delete the row with the given key, unless Warn has logged within the last
 // minute.
-func (r *RefusedDeleteLog) Warn(log *slog.Logger, table binlog.TableName, key string, cause error) {
+func (r *RefusedDeleteLog) Warn(log *slog.Logger, table catalog.TableName, key string, cause error) {
 	if time.Since(r.lastWarning) > time.Minute {
 		r.lastWarning = time.Now()
 		log.Warn("keeping a published row that cannot be deleted", "table", table.String(), "key", key,

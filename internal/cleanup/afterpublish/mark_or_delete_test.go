@@ -15,6 +15,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
 	"outbox-relay/internal/cleanup"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/problem/rowlist"
@@ -42,7 +43,7 @@ func writeAcknowledged(t *testing.T, o *Options, b *batch) (changed bool, err er
 func TestARowIsWrittenAsItsPolicyAndOutcomeAllow(t *testing.T) {
 	const constraint, denied = 3819, mysqlconn.CodeTableDenied
 	noOutcome := outbox.Policy{Action: outbox.Delete, Columns: outbox.Columns{Status: "none", PublishedAt: "none"}}
-	archives := outbox.Policy{Action: outbox.Delete, Archive: binlog.TableName{Schema: "app", Name: "old"}}
+	archives := outbox.Policy{Action: outbox.Delete, Archive: catalog.TableName{Schema: "app", Name: "old"}}
 
 	for name, c := range map[string]struct {
 		policy                  outbox.Policy
@@ -244,8 +245,8 @@ type renamedToP struct {
 	awaited bool
 }
 
-func (r renamedToP) RenamedTo(binlog.TableName) (binlog.TableName, bool) {
-	return binlog.TableName{Schema: "app", Name: "p"}, r.awaited
+func (r renamedToP) RenamedTo(catalog.TableName) (catalog.TableName, bool) {
+	return catalog.TableName{Schema: "app", Name: "p"}, r.awaited
 }
 
 func TestRowsAreDeletedFromTheTableThatHasThemAfterARename(t *testing.T) {
@@ -261,7 +262,7 @@ func TestRowsAreDeletedFromTheTableThatHasThemAfterARename(t *testing.T) {
 		"the rule has a pattern":     {rule: "o%", want: "`app`.`p`"},
 	} {
 		simulate(t, name, func(t *testing.T) {
-			o := options(outbox.Rule{Table: binlog.TableName{Schema: "app", Name: c.rule}, Policy: deletesAtOnce})
+			o := options(outbox.Rule{Table: catalog.TableName{Schema: "app", Name: c.rule}, Policy: deletesAtOnce})
 			o.Renames = renamedToP{awaited: c.awaited}
 			db := scripted(o)
 			if !c.exists {

@@ -16,6 +16,7 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/cleanup"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/primary"
 	"outbox-relay/internal/problem/rowlist"
@@ -76,7 +77,7 @@ type Options struct {
 	// Eras are the rule periods, newest first, starting with the current rules. They are needed only if Topics is set.
 	Eras []cleanup.RulePeriod
 	// Sweep runs the sweeper until ctx ends. It may be nil. The Marker passes its method CleanedThrough.
-	Sweep func(ctx context.Context, o *Options, cleanedThrough func(binlog.TableName) time.Time)
+	Sweep func(ctx context.Context, o *Options, cleanedThrough func(catalog.TableName) time.Time)
 }
 
 // Marker marks or deletes the rows that one session publishes, and the rows that earlier sessions left unfinished. Its
@@ -104,7 +105,7 @@ type Marker struct {
 	mu            sync.Mutex
 	progress      *markingProgress
 	snapshot      snapshotRows
-	failingTables map[binlog.TableName]*failingTable // tables whose rows the follower is postponing
+	failingTables map[catalog.TableName]*failingTable // tables whose rows the follower is postponing
 	// login reaches the server from which the relay reads. It is nil until the relay has connected.
 	login  *mysqlconn.Login
 	cursor *followerCursor // the running follower, or nil
@@ -114,7 +115,7 @@ type Marker struct {
 	oldestUnmarked     time.Time
 	lastAbandonWarning time.Time // when reportAbandoned last logged
 
-	missingSince map[binlog.TableName]time.Time // when each missing table was first found missing
+	missingSince map[catalog.TableName]time.Time // when each missing table was first found missing
 
 	// waitingAt is the transaction before which the follower waits for the gate, connected or not. It is nil while the
 	// follower is working, even if its writer waits for the gate. followerTask.wait has the reason in both cases, except
@@ -137,7 +138,7 @@ func New(o *Options, c *checkpoint.Checkpoint) (*Marker, error) {
 		progress: progress, snapshot: snapshotRows{stored: progress.SnapshotBatches.value},
 		followerTask: retryingTask{o: o}, snapshotTask: retryingTask{o: o}, retryTask: retryingTask{o: o},
 		wakeFollower: make(chan struct{}, 1), wakeSnapshot: make(chan struct{}, 1), wakeRetry: make(chan struct{}, 1),
-		failingTables: map[binlog.TableName]*failingTable{}, missingSince: map[binlog.TableName]time.Time{},
+		failingTables: map[catalog.TableName]*failingTable{}, missingSince: map[catalog.TableName]time.Time{},
 	}
 	if i := slices.IndexFunc(o.Rules, func(r outbox.Rule) bool { return r.Policy.Action == outbox.Delete }); i >= 0 {
 		m.deletePolicy = &o.Rules[i].Policy

@@ -14,6 +14,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/table/outbox"
 )
 
@@ -82,8 +83,8 @@ type binlogSegment struct {
 	// PartlyDone lets the other tables make progress while marking or deleting fails in WaitingTables. Marked cannot
 	// advance then, so PartlyDone is ahead of it, and has the transactions that are finished for all other tables. It is
 	// nil otherwise. A release that ignores both fields writes the finished rows again, which is harmless.
-	PartlyDone    *gtid.Set          `json:"passed,omitempty"`
-	WaitingTables []binlog.TableName `json:"waiting,omitempty"`
+	PartlyDone    *gtid.Set           `json:"passed,omitempty"`
+	WaitingTables []catalog.TableName `json:"waiting,omitempty"`
 
 	// overflowRanges has the ranges that exclude has built since Failed last had room. The key is a GTID without its
 	// number, so there is one range for each server and tag.
@@ -322,7 +323,7 @@ func (s *binlogSegment) advanceMarked(marked *gtid.Set, columns json.RawMessage)
 // recordPartlyDone records that the follower has finished the transactions in done, except for the rows of the tables
 // in except, which become WaitingTables. If except is empty, it clears both fields. It sorts except in place, keeps
 // done and except without copying them, and reports whether the segment has changed.
-func (s *binlogSegment) recordPartlyDone(done *gtid.Set, except []binlog.TableName) bool {
+func (s *binlogSegment) recordPartlyDone(done *gtid.Set, except []catalog.TableName) bool {
 	// A restarted follower is reading the transactions again. Keep the old record until that follower has caught up.
 	if s.PartlyDone != nil && !done.ContainsSet(s.PartlyDone) {
 		return false
@@ -331,7 +332,7 @@ func (s *binlogSegment) recordPartlyDone(done *gtid.Set, except []binlog.TableNa
 	if len(except) == 0 {
 		done = nil
 	}
-	slices.SortFunc(except, binlog.TableName.Compare)
+	slices.SortFunc(except, catalog.TableName.Compare)
 	changed := !slices.Equal(except, s.WaitingTables) || done != nil && !done.Equal(s.PartlyDone)
 	s.PartlyDone, s.WaitingTables = done, except
 	return changed

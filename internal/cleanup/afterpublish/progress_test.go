@@ -8,10 +8,10 @@ import (
 	"strings"
 	"testing"
 
-	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/cleanup"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/table/outbox"
 )
@@ -70,7 +70,7 @@ func TestLedgerAcrossRestart(t *testing.T) {
 		"moved back":    {position: "1-12", want: "12#0=published 15#0=published"},
 		"partial":       {position: "1-20", begun: begun, want: "21#0=published 21#1=bad 21#2=published"},
 		"partial with new rules": {
-			position: "1-20", begun: begun, rules: []outbox.Rule{{Table: binlog.TableName{Schema: "a", Name: "b"}}},
+			position: "1-20", begun: begun, rules: []outbox.Rule{{Table: catalog.TableName{Schema: "a", Name: "b"}}},
 			want: "21#0=published 21#1=bad 21#2=published",
 		},
 	} {

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/table/outbox"
@@ -27,14 +27,14 @@ import (
 type Renames interface {
 	// RenamedTo returns the new name of a table, or the same name if the table was not renamed. awaited is set if the new
 	// name comes from the configured rules, which were changed first. The RENAME TABLE may then not have happened yet.
-	RenamedTo(table binlog.TableName) (now binlog.TableName, awaited bool)
+	RenamedTo(table catalog.TableName) (now catalog.TableName, awaited bool)
 	// KnownThrough reports whether the relay has read all renames up to the given time, or will not read any further.
 	KnownThrough(time.Time) bool
 	// Bind is like Router.Bind, but also finds a renamed column under its other name.
 	Bind(*router.Router, *event.Table) (*router.Binding, error)
 }
 
-func (o *Options) renamedTo(name binlog.TableName) (now binlog.TableName, awaited bool) {
+func (o *Options) renamedTo(name catalog.TableName) (now catalog.TableName, awaited bool) {
 	if o.Renames == nil {
 		return name, false
 	}
@@ -42,7 +42,7 @@ func (o *Options) renamedTo(name binlog.TableName) (now binlog.TableName, awaite
 }
 
 // currentName returns the name that a table has after all known renames.
-func (o *Options) currentName(name binlog.TableName) binlog.TableName {
+func (o *Options) currentName(name catalog.TableName) catalog.TableName {
 	now, _ := o.renamedTo(name)
 	return now
 }
@@ -57,7 +57,7 @@ func (o *Options) bind(rules *router.Router, t *event.Table) (*router.Binding, e
 
 // policyOf returns the after_publish policy for rows that were written under the given table name. If no rule covers
 // that name, it uses the table's current name, because the rule may have been changed to follow a rename.
-func (o *Options) policyOf(name binlog.TableName, foldCase bool) outbox.Policy {
+func (o *Options) policyOf(name catalog.TableName, foldCase bool) outbox.Policy {
 	policy, watched := o.Rules.PolicyOf(name, foldCase)
 	if !watched {
 		policy, _ = o.Rules.PolicyOf(o.currentName(name), foldCase)
@@ -66,7 +66,7 @@ func (o *Options) policyOf(name binlog.TableName, foldCase bool) outbox.Policy {
 }
 
 // describeCurrentTable reads the definition of the table that now contains the rows that were written under name.
-func (w *writer) describeCurrentTable(ctx context.Context, name binlog.TableName) (*Table, error) {
+func (w *writer) describeCurrentTable(ctx context.Context, name catalog.TableName) (*Table, error) {
 	rules, conn, foldCase := w.o.Rules, w.session.Conn, w.session.FoldCase
 	now, awaited := w.o.renamedTo(name)
 
@@ -116,7 +116,7 @@ var errTableMissing = errors.New("the table is gone")
 
 // isMissingUnexplained reports whether it is too early to know why a table is missing. That is so until the relay's
 // reader has reached the time at which the table was found missing. mu must be held.
-func (m *Marker) isMissingUnexplained(table binlog.TableName) bool {
+func (m *Marker) isMissingUnexplained(table catalog.TableName) bool {
 	at, vanished := m.missingSince[table]
 	return vanished && !m.o.Renames.KnownThrough(at)
 }
@@ -152,7 +152,7 @@ func (m *Marker) writeBinlogBatch(ctx context.Context, w *writer, b *batch) erro
 
 // abandonIfRenamed reports the rows of a missing table as abandoned if the table was renamed, because they stay
 // unmarked under the new name. A dropped table has no rows left, so it is not reported. mu must be held.
-func (m *Marker) abandonIfRenamed(table binlog.TableName) {
+func (m *Marker) abandonIfRenamed(table catalog.TableName) {
 	// An awaited rename is known only from the rules and may not have happened, so it does not count.
 	if now, awaited := m.o.renamedTo(table); now != table && !awaited {
 		m.reportAbandoned(reasonChanged, "table", table.String(), "renamed_to", now.String())

@@ -10,8 +10,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"outbox-relay/binlog"
 	"outbox-relay/internal/cleanup"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/table/outbox"
@@ -51,8 +51,8 @@ type RetentionCleaner struct {
 	visitedTables  atomic.Bool                 // a round has succeeded
 
 	// Only the goroutine that calls Run uses these fields, except that Problems reads tableErrors.
-	lastFullScan map[binlog.TableName]time.Time // decides whether a table's next scan may stop early
-	scans        map[binlog.TableName]*retentionScan
+	lastFullScan map[catalog.TableName]time.Time // decides whether a table's next scan may stop early
+	scans        map[catalog.TableName]*retentionScan
 	idleTables   IdleTables     // the tables without expired rows, which are visited less often
 	tableErrors  trouble.Tables // the errors that concern only one table
 	replicas     replicaLagWatcher
@@ -68,7 +68,7 @@ type roundResult struct {
 func NewRetentionCleaner(o *Options) *RetentionCleaner {
 	c := &RetentionCleaner{
 		task: retryingTask{o: o}, o: o, interval: maxRunInterval, turnLength: turnLength,
-		lastFullScan: map[binlog.TableName]time.Time{}, scans: map[binlog.TableName]*retentionScan{},
+		lastFullScan: map[catalog.TableName]time.Time{}, scans: map[catalog.TableName]*retentionScan{},
 		replicas: replicaLagWatcher{primary: o.Primary},
 	}
 	c.result.Store(&roundResult{})
@@ -195,7 +195,7 @@ func (c *RetentionCleaner) runRound(ctx context.Context, rules outbox.Rules, fir
 	}
 
 	c.forgetOtherTables(targets)
-	names := make([]binlog.TableName, len(targets))
+	names := make([]catalog.TableName, len(targets))
 	for i, target := range targets {
 		names[i] = target.name
 	}

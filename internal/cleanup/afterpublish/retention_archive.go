@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/table/outbox"
@@ -23,7 +23,7 @@ import (
 type retentionTarget struct {
 	// name is the table to clean. For an archive, outbox is an outbox table whose rows are copied to that archive.
 	// Otherwise, outbox equals name.
-	name, outbox binlog.TableName
+	name, outbox catalog.TableName
 	retention    time.Duration
 }
 
@@ -32,7 +32,7 @@ type retentionTarget struct {
 //
 // An archive that several tables share is returned once, with the longest of their archive retentions. If one of the
 // tables has no archive_retention, that table's archived rows must be kept for ever, so the archive is not returned.
-func retentionTargets(rules outbox.Rules, tables []binlog.TableName, foldCase bool) (out []retentionTarget) {
+func retentionTargets(rules outbox.Rules, tables []catalog.TableName, foldCase bool) (out []retentionTarget) {
 	archives := map[string]int{} // the index in out of each archive, by its quoted name
 	for _, name := range tables {
 		p, _ := rules.PolicyOf(name, foldCase)

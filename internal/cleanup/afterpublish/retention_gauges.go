@@ -6,8 +6,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"outbox-relay/binlog"
 	"outbox-relay/internal/cleanup"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/support/labels"
 )
 
@@ -31,7 +31,7 @@ type retentionGauges struct {
 	labels labels.Bounded // maps each table's name to its label value
 
 	mu     sync.Mutex
-	tables map[binlog.TableName]tableGauges
+	tables map[catalog.TableName]tableGauges
 }
 
 // tableGauges has the values of the gauges for one table.
@@ -44,10 +44,10 @@ type tableGauges struct {
 }
 
 func newRetentionGauges() *retentionGauges {
-	return &retentionGauges{labels: labels.Bounded{Limit: maxTableLabels}, tables: map[binlog.TableName]tableGauges{}}
+	return &retentionGauges{labels: labels.Bounded{Limit: maxTableLabels}, tables: map[catalog.TableName]tableGauges{}}
 }
 
-func (g *retentionGauges) setLag(table binlog.TableName, lag time.Duration) {
+func (g *retentionGauges) setLag(table catalog.TableName, lag time.Duration) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	t := g.tables[table]
@@ -56,14 +56,14 @@ func (g *retentionGauges) setLag(table binlog.TableName, lag time.Duration) {
 }
 
 // setKept replaces the numbers of kept rows of a table, and leaves its lag unchanged.
-func (g *retentionGauges) setKept(table binlog.TableName, k *keptRows) {
+func (g *retentionGauges) setKept(table catalog.TableName, k *keptRows) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.tables[table] = tableGauges{g.tables[table].lag, k.refused.rows, k.undated.rows, k.unmatched, k.absentTopic.rows}
 }
 
 // forget removes a table that retention no longer cleans.
-func (g *retentionGauges) forget(table binlog.TableName) {
+func (g *retentionGauges) forget(table catalog.TableName) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	delete(g.tables, table)

@@ -3,7 +3,7 @@ package afterpublish
 import (
 	"fmt"
 
-	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/support/quote"
 )
 
@@ -40,7 +40,7 @@ func (k *keptRows) total() int {
 }
 
 // refusalError returns an error that describes the refused rows, or nil if there are none.
-func (k *keptRows) refusalError(table binlog.TableName) error {
+func (k *keptRows) refusalError(table catalog.TableName) error {
 	if k.refused.rows == 0 {
 		return nil
 	}
@@ -49,7 +49,7 @@ func (k *keptRows) refusalError(table binlog.TableName) error {
 }
 
 // undatedWarning returns a warning about the rows without a valid published_at, or "" if there are none.
-func (k *keptRows) undatedWarning(table binlog.TableName) string {
+func (k *keptRows) undatedWarning(table catalog.TableName) string {
 	if k.undated.rows == 0 {
 		return ""
 	}

@@ -9,9 +9,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
 	"outbox-relay/internal/cleanup"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/problem/rowlist"
 	"outbox-relay/internal/table/outbox"
@@ -77,7 +77,7 @@ func TestRetentionRepeatsItsConditionsInTheDelete(t *testing.T) {
 		notUpdated = " AND (`id` IN (9)) IS NOT TRUE"
 	)
 	archives := outbox.Policy{
-		Action: outbox.Delete, Archive: binlog.TableName{Schema: "app", Name: "old"}, ArchiveRetention: time.Minute,
+		Action: outbox.Delete, Archive: catalog.TableName{Schema: "app", Name: "old"}, ArchiveRetention: time.Minute,
 	}
 
 	for table, c := range map[string]struct {
@@ -123,7 +123,7 @@ func TestRetentionKeepsRowsThatMatchNoRuleOfTheirTime(t *testing.T) {
 	}{
 		"an earlier rule matches": {kind("7"), outbox.Rule{Table: orders, When: kind("8")}, "delete 1, 3, 4"},
 		"it was for another table": {
-			kind("7"), outbox.Rule{Table: binlog.TableName{Schema: "app", Name: "p"}}, "delete 1",
+			kind("7"), outbox.Rule{Table: catalog.TableName{Schema: "app", Name: "p"}}, "delete 1",
 		},
 		"its column was dropped": {
 			kind("7"), outbox.Rule{Table: orders, When: conditions{"gone": {"8"}}}, "delete 1",
@@ -253,14 +253,14 @@ func TestASharedArchiveKeepsRowsForTheLongestRetention(t *testing.T) {
 		{1, 2, "b", false, []time.Duration{1}},
 		{1, 2, "", false, []time.Duration{1}},
 	} {
-		named := func(name string) binlog.TableName { return binlog.TableName{Schema: "app", Name: name} }
+		named := func(name string) catalog.TableName { return catalog.TableName{Schema: "app", Name: name} }
 		rules := outbox.Rules{
 			{Table: named("a"), Policy: outbox.Policy{Archive: named("old"), ArchiveRetention: c.first}},
 			{Table: named("b"), Policy: outbox.Policy{Archive: named(c.archive), ArchiveRetention: c.second}},
 		}
 
 		var got []time.Duration
-		for _, to := range retentionTargets(rules, []binlog.TableName{named("a"), named("b")}, c.foldCase) {
+		for _, to := range retentionTargets(rules, []catalog.TableName{named("a"), named("b")}, c.foldCase) {
 			got = append(got, to.retention)
 		}
 		if !slices.Equal(got, c.want) {
@@ -271,7 +271,7 @@ func TestASharedArchiveKeepsRowsForTheLongestRetention(t *testing.T) {
 
 func TestRetentionDeletesNothingWithoutAReliableAge(t *testing.T) {
 	archives := outbox.Policy{
-		Action: outbox.Delete, Archive: binlog.TableName{Schema: "app", Name: "old"}, ArchiveRetention: time.Minute,
+		Action: outbox.Delete, Archive: catalog.TableName{Schema: "app", Name: "old"}, ArchiveRetention: time.Minute,
 	}
 	for name, c := range map[string]struct {
 		policy   outbox.Policy

@@ -7,13 +7,13 @@ import (
 	"testing"
 	"time"
 
-	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/testkit/sandbox"
 )
 
-var toOld = binlog.TableName{Schema: "{schema}", Name: "old"}
+var toOld = catalog.TableName{Schema: "{schema}", Name: "old"}
 
 // cleanAndReport runs one pass and checks that the warning has each of the texts, or that there is none.
 func (x *fixture) cleanAndReport(texts ...string) tableGauges {

@@ -8,6 +8,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
 	"outbox-relay/internal/cleanup"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/table/outbox"
 )
 
@@ -62,7 +63,7 @@ func NewDeleteQueue(o *Options, foldCase bool, evidence cleanup.Evidence, compar
 
 // Add queues a row of the given table. It returns no error, so that a problem with marking does not interrupt a repair.
 // Flush returns the error instead.
-func (q *RowQueue) Add(ctx context.Context, table binlog.TableName, row *binlog.Row) {
+func (q *RowQueue) Add(ctx context.Context, table catalog.TableName, row *binlog.Row) {
 	if q == nil || q.err != nil {
 		return
 	}
@@ -81,7 +82,7 @@ func (q *RowQueue) Add(ctx context.Context, table binlog.TableName, row *binlog.
 // has a different action or no longer exists. It asks the server for the primary key, because the binlog does not
 // always include that.
 func (q *RowQueue) newBatchTemplate(
-	ctx context.Context, table binlog.TableName, as *event.Table,
+	ctx context.Context, table catalog.TableName, as *event.Table,
 ) (template *batch, err error) {
 	w := q.finisher.w
 	policy, _ := w.o.Rules.PolicyOf(table, q.foldCase)

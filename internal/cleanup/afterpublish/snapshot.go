@@ -8,6 +8,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/internal/cleanup"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/table/outbox"
 )
@@ -236,7 +237,7 @@ func (m *Marker) markSnapshotRows(ctx context.Context) error {
 		m.mu.Unlock()
 
 		var firstErr error
-		failed := map[binlog.TableName]bool{}
+		failed := map[catalog.TableName]bool{}
 		for _, b := range ready {
 			if failed[b.Table] {
 				continue

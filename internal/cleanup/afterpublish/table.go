@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
-	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
 	"outbox-relay/internal/cleanup"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/problem"
@@ -34,7 +34,7 @@ type Table struct {
 // Describe reads the definition of a table from the server, and combines it with the table's policy from rules.
 // foldCase is set if the server compares table names without regard to case.
 func Describe(
-	ctx context.Context, rules outbox.Rules, c *mysqlconn.Conn, name binlog.TableName, foldCase bool,
+	ctx context.Context, rules outbox.Rules, c *mysqlconn.Conn, name catalog.TableName, foldCase bool,
 ) (*Table, error) {
 	described, err := rules.Describe(ctx, c, name, foldCase)
 	if err != nil {

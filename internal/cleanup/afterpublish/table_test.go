@@ -13,6 +13,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/primary"
 	"outbox-relay/internal/table/outbox"
@@ -33,7 +34,7 @@ func newOutbox(t *testing.T, server *sandbox.MySQL, columns string, p outbox.Pol
 	x := &fixture{t: t, db: server.DB(t, schema)}
 	x.exec("CREATE TABLE o ("+columns+")", "CREATE USER "+user, "GRANT SELECT, INSERT, UPDATE, DELETE ON * TO "+user,
 		"GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO "+user)
-	x.o = options(outbox.Rule{Table: binlog.TableName{Schema: schema, Name: "o"}, Policy: p})
+	x.o = options(outbox.Rule{Table: catalog.TableName{Schema: schema, Name: "o"}, Policy: p})
 	x.o.Primary = primary.Finder{
 		Login: mysqlconn.Login{Address: server.Addr(), User: user}, Addresses: []string{server.Addr()},
 	}
@@ -112,7 +113,7 @@ func TestKeysOfAllKinds(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			x := newOutbox(t, sandbox.SharedMySQL(t), "n INT, published_at TIMESTAMP NULL, "+c.columns, outbox.Policy{
-				Action: outbox.Mark, Retention: time.Hour, Archive: binlog.TableName{Schema: "{schema}", Name: "old"},
+				Action: outbox.Mark, Retention: time.Hour, Archive: catalog.TableName{Schema: "{schema}", Name: "old"},
 			})
 			x.exec("CREATE TABLE old LIKE o", "INSERT INTO o "+fmt.Sprintf(numbers, "n, NULL, "+c.values))
 			x.markAll()
@@ -175,7 +176,7 @@ func TestLockWaitTimeoutIsRetried(t *testing.T) {
 func TestRetentionKeepsOtherRows(t *testing.T) {
 	t.Parallel()
 	x := newOutbox(t, sandbox.SharedMySQL(t), expiredRows,
-		outbox.Policy{Action: outbox.Mark, Retention: time.Hour, Archive: binlog.TableName{Schema: "{schema}", Name: "old"}})
+		outbox.Policy{Action: outbox.Mark, Retention: time.Hour, Archive: catalog.TableName{Schema: "{schema}", Name: "old"}})
 	x.o.Rules[0].WhenNot = map[string][]string{"kind": {"ignored"}}
 	x.exec("CREATE TABLE old LIKE o", "INSERT INTO old (id) VALUES (1)", `INSERT INTO o (id, kind, status) VALUES
 (1, 'a', 'PUBLISHED'), (2, 'a', 'FAILED'), (3, 'a', 'PENDING'), (4, 'ignored', 'PUBLISHED'), (5, 'a', NULL)`)
@@ -195,7 +196,7 @@ const expiredRows = "id INT PRIMARY KEY, kind TEXT, status VARCHAR(9), published
 func TestRetentionPassesARowThatIsAlreadyArchived(t *testing.T) {
 	t.Parallel()
 	x := newOutbox(t, sandbox.SharedMySQL(t), expiredRows,
-		outbox.Policy{Action: outbox.Mark, Retention: time.Hour, Archive: binlog.TableName{Schema: "{schema}", Name: "old"}})
+		outbox.Policy{Action: outbox.Mark, Retention: time.Hour, Archive: catalog.TableName{Schema: "{schema}", Name: "old"}})
 	x.exec("CREATE TABLE old LIKE o", "INSERT INTO old (id) VALUES (7)",
 		"INSERT INTO o (id, status) "+fmt.Sprintf(numbers, "n, 'PUBLISHED'"))
 	if err := x.clean(); !strings.Contains(fmt.Sprint(err), "Duplicate entry '7'") {
@@ -224,7 +225,7 @@ func TestCheckNamesTheRemedy(t *testing.T) {
 	t.Parallel()
 	const id = "id INT PRIMARY KEY"
 	archive := func(name string) outbox.Policy {
-		return outbox.Policy{Action: outbox.Delete, Archive: binlog.TableName{Schema: "{schema}", Name: name}}
+		return outbox.Policy{Action: outbox.Delete, Archive: catalog.TableName{Schema: "{schema}", Name: name}}
 	}
 	for _, c := range []struct {
 		columns string
@@ -243,7 +244,7 @@ func TestCheckNamesTheRemedy(t *testing.T) {
 		{id + ", status CHAR(9) DEFAULT 'published'", outbox.Policy{Action: outbox.Mark}, "look published"},
 		{id, archive("old"), "CREATE TABLE"},
 		{id, archive("{table}"), "published again"},
-		{id, outbox.Policy{Action: outbox.Delete, Archive: binlog.TableName{Schema: "other", Name: "o"}}, "config grants"},
+		{id, outbox.Policy{Action: outbox.Delete, Archive: catalog.TableName{Schema: "other", Name: "o"}}, "config grants"},
 		{id, outbox.Policy{Action: outbox.Delete, MinimalRowImage: true}, "SESSION_VARIABLES_ADMIN"},
 	} {
 		x := newOutbox(t, sandbox.SharedMySQL(t), c.columns, c.policy)

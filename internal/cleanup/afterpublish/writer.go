@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"time"
 
-	"outbox-relay/binlog"
 	"outbox-relay/internal/cleanup"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/primary"
 	"outbox-relay/internal/support/backoff"
@@ -42,10 +42,10 @@ type writer struct {
 	o       *Options
 	primary primary.Finder
 
-	session *primary.Session            // nil while the writer is not connected
-	address *mysqlconn.AddressWatch     // detects when the session's address starts to lead to another server
-	tables  map[binlog.TableName]*Table // the table definitions that were read on this connection
-	sending chan struct{}               // notified just before each write is sent
+	session *primary.Session             // nil while the writer is not connected
+	address *mysqlconn.AddressWatch      // detects when the session's address starts to lead to another server
+	tables  map[catalog.TableName]*Table // the table definitions that were read on this connection
+	sending chan struct{}                // notified just before each write is sent
 
 	evidence         cleanup.Evidence // tells the gate why the rows that this writer deletes count as delivered
 	comparedAt       time.Time        // when those rows were compared with Kafka; zero if they were not
@@ -62,7 +62,7 @@ type writer struct {
 // newWriter returns a writer that is not connected yet. The gate allows it no DELETE until the caller sets evidence.
 func newWriter(o *Options) *writer {
 	return &writer{
-		o: o, primary: o.Primary, tables: map[binlog.TableName]*Table{}, sending: make(chan struct{}, 1), wait: &gateWait{},
+		o: o, primary: o.Primary, tables: map[catalog.TableName]*Table{}, sending: make(chan struct{}, 1), wait: &gateWait{},
 		load: &serverLoad{},
 	}
 }
@@ -132,7 +132,7 @@ func (w *writer) withConnection(ctx context.Context, work func() error) error {
 
 // withTable is like withConnection, but passes work the current definition of the named table. It reports whether the
 // table exists. If the table does not exist, work is not called and there is no error.
-func (w *writer) withTable(ctx context.Context, name binlog.TableName, work func(*Table) error) (bool, error) {
+func (w *writer) withTable(ctx context.Context, name catalog.TableName, work func(*Table) error) (bool, error) {
 	var t *Table
 	err := w.withConnection(ctx, func() (err error) {
 		// If a privilege is missing, add the GRANT statements to the error. They depend on the account that the server

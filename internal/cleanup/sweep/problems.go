@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/readback/verify"
 	"outbox-relay/internal/support/quote"
@@ -28,7 +28,7 @@ func (s *Sweeper) Problems() (problems []problem.Problem) {
 		return nil
 	}
 
-	for _, name := range slices.SortedFunc(maps.Keys(s.tables), binlog.TableName.Compare) {
+	for _, name := range slices.SortedFunc(maps.Keys(s.tables), catalog.TableName.Compare) {
 		t, table := s.tables[name], router.TableName(name).String()
 
 		// If another problem explains why rows stay pending, Follows makes the status show this problem as an effect of that
@@ -82,7 +82,7 @@ func discardStep(left verify.RemainingRows) problem.Step {
 // Leftovers returns the number of leftover rows that the Sweeper reports for a table, and the time at which the oldest
 // of them was written. oldest is zero if the rows have no time. known is false if the Sweeper has not examined the
 // table yet, or if Run is not running.
-func (s *Sweeper) Leftovers(name binlog.TableName) (rows int64, oldest time.Time, known bool) {
+func (s *Sweeper) Leftovers(name catalog.TableName) (rows int64, oldest time.Time, known bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 

@@ -5,15 +5,15 @@ import (
 	"testing"
 	"time"
 
-	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
 )
 
 // A skip ends the session. The next round may be minutes away, and status must not be clear until then.
 func TestListedRowsOutliveARun(t *testing.T) {
-	s, name := New(Options{}), binlog.TableName{Schema: "a", Name: "b"}
-	unsettled := func(binlog.TableName) time.Time { return time.Time{} }
+	s, name := New(Options{}), catalog.TableName{Schema: "a", Name: "b"}
+	unsettled := func(catalog.TableName) time.Time { return time.Time{} }
 	s.setCleanedThrough(unsettled)
 	s.storeUnlessRecounted(name, tableState{leftovers: verify.RemainingRows{Count: 5}}, 0)
 	s.setCleanedThrough(nil)
@@ -30,8 +30,8 @@ func TestListedRowsOutliveARun(t *testing.T) {
 func TestARoundDoesNotListRowsAgainAfterARecount(t *testing.T) {
 	for recounted, want := range map[bool]int64{false: 5, true: 0} {
 		s := New(Options{OpenRows: func(context.Context) (*outboxread.Reader, error) { return new(outboxread.Reader), nil }})
-		s.setCleanedThrough(func(binlog.TableName) time.Time { return time.Now() })
-		name, compared := binlog.TableName{Schema: "a", Name: "b"}, tableState{leftovers: verify.RemainingRows{Count: 5}}
+		s.setCleanedThrough(func(catalog.TableName) time.Time { return time.Now() })
+		name, compared := catalog.TableName{Schema: "a", Name: "b"}, tableState{leftovers: verify.RemainingRows{Count: 5}}
 		if recounted {
 			s.Recount(t.Context())
 		}

@@ -18,9 +18,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"outbox-relay/binlog"
 	"outbox-relay/internal/cleanup"
 	"outbox-relay/internal/cleanup/afterpublish"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
 	"outbox-relay/internal/support/backoff"
@@ -73,7 +73,7 @@ type Sweeper struct {
 	mu sync.Mutex
 	// tables is kept from one call of Run to the next. A skip or a pause interrupts Run, and the reported rows must not
 	// disappear from the status because of that.
-	tables         map[binlog.TableName]tableState
+	tables         map[catalog.TableName]tableState
 	cleanedThrough cleanedThroughFunc // nil unless Run is running
 
 	recounts  atomic.Int64 // the number of calls of Recount so far
@@ -83,13 +83,13 @@ type Sweeper struct {
 // cleanedThroughFunc is the type of afterpublish.Marker.CleanedThrough. The function returns the time up to which the
 // marker has finished with a table's rows, so any older row is a leftover row. It returns the zero time while the table
 // must not be swept, for example because the relay is behind the binlog.
-type cleanedThroughFunc = func(binlog.TableName) time.Time
+type cleanedThroughFunc = func(catalog.TableName) time.Time
 
 // New returns a Sweeper, which does nothing until Run is called.
 func New(o Options) *Sweeper {
 	return &Sweeper{
 		o: o, interval: min(max(o.UsualRowLifetime/2, minInterval), maxInterval),
-		tables: map[binlog.TableName]tableState{},
+		tables: map[catalog.TableName]tableState{},
 	}
 }
 
@@ -102,7 +102,7 @@ func (s *Sweeper) Run(ctx context.Context, marking *afterpublish.Options, cleane
 
 	for pause := time.Duration(0); backoff.Sleep(ctx, pause) == nil; {
 		// The empty table name asks whether the marker is ready at all, regardless of any particular table.
-		if pause = readyPollInterval; cleanedThrough(binlog.TableName{}).IsZero() {
+		if pause = readyPollInterval; cleanedThrough(catalog.TableName{}).IsZero() {
 			continue
 		}
 
@@ -159,7 +159,7 @@ func (s *Sweeper) setCleanedThrough(cleanedThrough cleanedThroughFunc) {
 // runRound probes each table, and sweeps the tables that have an unfinished scan, new leftover rows or a retry that is
 // due.
 func (s *Sweeper) runRound(ctx context.Context, marking *afterpublish.Options) (done roundStats, _ error) {
-	err := s.probeEachTable(ctx, func(name binlog.TableName, t *tableState, dueBefore time.Time) error {
+	err := s.probeEachTable(ctx, func(name catalog.TableName, t *tableState, dueBefore time.Time) error {
 		// Keep the topic survey running while rows remain, so that the relay notices if their topic is created again.
 		if t.leftovers.Count > 0 {
 			marking.WatchTopics(t.leftovers.AbsentTopic)
@@ -205,7 +205,9 @@ func (s *Sweeper) runRound(ctx context.Context, marking *afterpublish.Options) (
 // even if work fails. work receives a copy of the state, which it may change, and the time dueBefore. A row that was
 // written before that time is due: the marker should have deleted it. If the probe fails, work is not called and the
 // stored state stays as it was. An error in one table does not stop the others, and the result joins all errors.
-func (s *Sweeper) probeEachTable(ctx context.Context, work func(binlog.TableName, *tableState, time.Time) error) error {
+func (s *Sweeper) probeEachTable(
+	ctx context.Context, work func(catalog.TableName, *tableState, time.Time) error,
+) error {
 	rows, err := s.o.OpenRows(ctx)
 	if err != nil {
 		return err
@@ -214,7 +216,7 @@ func (s *Sweeper) probeEachTable(ctx context.Context, work func(binlog.TableName
 	defer session.Close()
 
 	var errs []error
-	present := map[binlog.TableName]bool{}
+	present := map[catalog.TableName]bool{}
 	for i := range rows.Tables {
 		source := &rows.Tables[i]
 		present[source.Name] = source.Policy.Swept
@@ -243,13 +245,13 @@ func (s *Sweeper) probeEachTable(ctx context.Context, work func(binlog.TableName
 	// Forget the tables that no longer exist or are no longer swept.
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	maps.DeleteFunc(s.tables, func(name binlog.TableName, _ tableState) bool { return !present[name] })
+	maps.DeleteFunc(s.tables, func(name catalog.TableName, _ tableState) bool { return !present[name] })
 	return errors.Join(errs...)
 }
 
 // loadTable returns a copy of a table's state, and the time up to which the marker has finished with the table. The
 // time is zero if the table must not be swept now, or if Run is not running.
-func (s *Sweeper) loadTable(name binlog.TableName) (tableState, time.Time) {
+func (s *Sweeper) loadTable(name catalog.TableName) (tableState, time.Time) {
 	s.mu.Lock()
 	t, cleanedThrough := s.tables[name], s.cleanedThrough
 	s.mu.Unlock()
@@ -263,7 +265,7 @@ func (s *Sweeper) loadTable(name binlog.TableName) (tableState, time.Time) {
 // storeOrProbeAgain stores t as the state of a table. recounts is the value that s.recounts had just before t was
 // loaded. If Recount has been called since, a command has deleted rows that t may still count, and storing t would
 // bring them back into the status. In that case the method first calls probe, which updates t.
-func (s *Sweeper) storeOrProbeAgain(name binlog.TableName, t *tableState, recounts int64, probe func() error) {
+func (s *Sweeper) storeOrProbeAgain(name catalog.TableName, t *tableState, recounts int64, probe func() error) {
 	for !s.storeUnlessRecounted(name, *t, recounts) {
 		recounts = s.recounts.Load()
 		_ = probe() // after an error, the deleted rows are reported until the next round
@@ -272,7 +274,7 @@ func (s *Sweeper) storeOrProbeAgain(name binlog.TableName, t *tableState, recoun
 
 // storeUnlessRecounted stores t as the state of a table, unless s.recounts no longer equals recounts, in which case it
 // returns false. If Run is not running, it discards t instead of storing it.
-func (s *Sweeper) storeUnlessRecounted(name binlog.TableName, t tableState, recounts int64) bool {
+func (s *Sweeper) storeUnlessRecounted(name catalog.TableName, t tableState, recounts int64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
@@ -290,7 +292,7 @@ func (s *Sweeper) storeUnlessRecounted(name binlog.TableName, t tableState, reco
 // the table has more rows than one round may read, the next call continues with the rest. After an error, t has no
 // result from this round, but deleted still counts the rows that were deleted.
 func (s *Sweeper) sweepTable(
-	ctx context.Context, marking *afterpublish.Options, name binlog.TableName, t *tableState, dueBefore time.Time,
+	ctx context.Context, marking *afterpublish.Options, name catalog.TableName, t *tableState, dueBefore time.Time,
 ) (deleted int64, err error) {
 	v, done, err := s.o.OpenVerifier(ctx)
 	if err != nil {
@@ -336,7 +338,7 @@ func (s *Sweeper) Recount(ctx context.Context) {
 	s.recounts.Add(1)
 
 	// An error can be ignored. The deleted rows are then reported until the next round.
-	_ = s.probeEachTable(ctx, func(_ binlog.TableName, t *tableState, _ time.Time) error {
+	_ = s.probeEachTable(ctx, func(_ catalog.TableName, t *tableState, _ time.Time) error {
 		t.retryAt = time.Time{}
 		return nil
 	})

@@ -11,11 +11,11 @@ import (
 
 	"github.com/go-mysql-org/go-mysql/mysql"
 
-	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/kafka/recordsize"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/poisonrows"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/readback/outboxread"
@@ -216,7 +216,7 @@ func TestASurveyFindsRowsInEveryBatchAndTableByTheirOwnKey(t *testing.T) {
 func TestTheExactNameOfATableIsPreferred(t *testing.T) {
 	r := Reader{Rules: &outboxread.Reader{}}
 	for _, name := range []string{"Orders", "orders"} {
-		r.Rules.Tables = append(r.Rules.Tables, outboxread.Table{Name: binlog.TableName{Schema: "app", Name: name}})
+		r.Rules.Tables = append(r.Rules.Tables, outboxread.Table{Name: catalog.TableName{Schema: "app", Name: name}})
 	}
 
 	for name, want := range map[string]string{"orders": "orders", "ORDERS": "Orders", "other": "other"} {

@@ -16,11 +16,11 @@ import (
 	"strings"
 	"time"
 
-	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/kafka/recordsize"
 	"outbox-relay/internal/kafka/republish"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/poisonrows"
 	"outbox-relay/internal/problem/loss"
@@ -152,14 +152,14 @@ func (r Reader) findTable(text string) (*outboxread.Table, error) {
 	name, err := router.ParseTableName(text)
 	tables := r.Rules.Tables
 
-	i := slices.IndexFunc(tables, func(t outboxread.Table) bool { return t.Name == binlog.TableName(name) })
+	i := slices.IndexFunc(tables, func(t outboxread.Table) bool { return t.Name == catalog.TableName(name) })
 	if i < 0 {
 		i = slices.IndexFunc(tables, func(t outboxread.Table) bool {
 			return strings.EqualFold(router.TableName(t.Name).String(), text)
 		})
 	}
 	if i < 0 {
-		return &outboxread.Table{Name: binlog.TableName(name)}, err
+		return &outboxread.Table{Name: catalog.TableName(name)}, err
 	}
 	return &tables[i], nil
 }

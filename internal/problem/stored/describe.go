@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/problem/rowlist"
@@ -197,7 +197,7 @@ func OfUnwatchedRenames(renames rulehistory.UnwatchedRenames, watched []string) 
 	p := problem.Problem{
 		ID: renames.ID(), Code: problem.TableRenamed, Blocks: true, Since: since,
 		What:    quote.Terminal(describeRename(first)),
-		Subject: binlog.TableName(first.From).String(), Rows: problem.Rows{From: since},
+		Subject: catalog.TableName(first.From).String(), Rows: problem.Rows{From: since},
 	}
 	if others := len(renames) - 1; others > 0 {
 		p.Effects = []string{"the rows of " + quote.Count(others, "other renamed table") + " are waiting too"}

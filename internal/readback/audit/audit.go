@@ -21,10 +21,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/cleanup"
 	"outbox-relay/internal/kafka/kafkaread"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/readback/outboxread"
@@ -97,11 +97,11 @@ type Auditor struct {
 	topics        []string         // the topics that the last pass read
 	recentInserts insertPositions  // recent INSERTs, whose rows may become visible only in a later pass
 	kafka         kafkaConnection
-	walkKeys      map[binlog.TableName]walkKey // the column by which each table's new rows are found
-	failures      int                          // the number of consecutive failed passes
-	targetsToSkip int                          // the index in targets at which the next pass ends
-	stage         stage                        // the stage of the current pass, or of the pass that has just ended
-	failedStage   stage                        // the stage in which err occurred
+	walkKeys      map[catalog.TableName]walkKey // the column by which each table's new rows are found
+	failures      int                           // the number of consecutive failed passes
+	targetsToSkip int                           // the index in targets at which the next pass ends
+	stage         stage                         // the stage of the current pass, or of the pass that has just ended
+	failedStage   stage                         // the stage in which err occurred
 
 	// failingTables has its own lock, so any goroutine may use it.
 	failingTables      trouble.Tables // the tables that the last pass could not read
@@ -339,7 +339,7 @@ func (a *Auditor) Releases(id gtid.GTID) bool {
 
 // ReleasedThrough returns the time up to which the published rows of a table have been audited, or zero if the cleanup
 // must treat all of them as unaudited.
-func (a *Auditor) ReleasedThrough(table binlog.TableName) time.Time {
+func (a *Auditor) ReleasedThrough(table catalog.TableName) time.Time {
 	a.mu.Lock()
 	through := a.state.Through
 	c := a.cursorOf(table)
@@ -361,7 +361,7 @@ func (a *Auditor) ReleasedThrough(table binlog.TableName) time.Time {
 }
 
 // isUncovered reports whether the last pass found that it cannot cover a table. The caller holds mu.
-func (a *Auditor) isUncovered(table binlog.TableName) bool {
+func (a *Auditor) isUncovered(table catalog.TableName) bool {
 	wanted := table.String()
 	return slices.ContainsFunc(a.state.UncoveredTables, func(name string) bool {
 		return name == wanted || a.foldCase && strings.EqualFold(name, wanted)
@@ -370,7 +370,7 @@ func (a *Auditor) isUncovered(table binlog.TableName) bool {
 
 // Unread returns an SQL condition that selects the rows of a table which the audit has not read yet. The cleanup must
 // keep those rows whatever their times say. The result is "" if the table has no cursor.
-func (a *Auditor) Unread(table binlog.TableName) string {
+func (a *Auditor) Unread(table catalog.TableName) string {
 	a.mu.Lock()
 	c := a.cursorOf(table)
 	a.mu.Unlock()
@@ -383,7 +383,7 @@ func (a *Auditor) Unread(table binlog.TableName) string {
 
 // cursorOf returns the cursor that records how far a table has been read, or nil if the table has none. The cleanup
 // spells a table's name as its rule does, so case is ignored if the server ignores it. The caller holds mu.
-func (a *Auditor) cursorOf(table binlog.TableName) *cursor {
+func (a *Auditor) cursorOf(table catalog.TableName) *cursor {
 	wanted := table.String()
 	if c := a.state.Cursors[wanted]; c != nil || !a.foldCase {
 		return c

@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
-	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/cleanup"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
@@ -116,7 +116,7 @@ func TestATableWithoutACursorIsHeldAfterASwitchOfModes(t *testing.T) {
 	polled := state{Through: time.Now(), Cursors: map[string]*cursor{"a.b": {Column: "id", idGaps: parseRanges("3+1")}}}
 	stored := SwitchMode(encodeState(polled, new(skippedRows)), position)
 	a := New(new(Options), stored, relay.AuditHooks{Losses: func() loss.List { return nil }})
-	held := func(name string) bool { return releasedThrough(a, binlog.TableName{Schema: "a", Name: name}).IsZero() }
+	held := func(name string) bool { return releasedThrough(a, catalog.TableName{Schema: "a", Name: name}).IsZero() }
 	if !a.state.Position.Equal(position) || formatRanges(a.state.Cursors["a.b"].idGaps) != "3+1" ||
 		held("b") || !held("c") {
 		t.Errorf("the state is %s", stored)
@@ -140,7 +140,7 @@ func TestRetentionWaitsForUnreadAndMissingRowsOfAnyAge(t *testing.T) {
 		"serial": "`id` > 9 OR (`id` BETWEEN 3 AND 4)", "empty": "`id` > 0", "dated": "`at` > '2026-01-02 03:04:05'",
 		"other": "",
 	} {
-		table := binlog.TableName{Schema: "a", Name: name}
+		table := catalog.TableName{Schema: "a", Name: name}
 		if got, through := a.Unread(table), releasedThrough(a, table); got != want || !through.IsZero() {
 			t.Errorf("%s: unread are %q, released through %v", name, got, through)
 		}
@@ -193,7 +193,7 @@ func TestAnyChangeSinceTheLastPassBringsInTheEarlierRules(t *testing.T) {
 
 func TestNothingUnprovedIsShownAsVerified(t *testing.T) {
 	t.Parallel()
-	through, table := time.Now(), binlog.TableName{Schema: "a", Name: "b"}
+	through, table := time.Now(), catalog.TableName{Schema: "a", Name: "b"}
 	for want, c := range map[string]struct {
 		change   func(*Auditor, *loss.List)
 		released bool
@@ -220,7 +220,7 @@ func TestNothingUnprovedIsShownAsVerified(t *testing.T) {
 
 func TestTheDefaultAuditHoldsBackOnlyTablesThatItCanCover(t *testing.T) {
 	t.Parallel()
-	through, table := time.Now(), binlog.TableName{Schema: "a", Name: "b"}
+	through, table := time.Now(), catalog.TableName{Schema: "a", Name: "b"}
 	for name, c := range map[string]struct {
 		byDefault, foldCase bool
 		uncovered           string
@@ -269,7 +269,7 @@ func TestUnknownRowsHoldDeletingBack(t *testing.T) {
 		p.through = p.began
 		p.commitProgress(&found)
 
-		st, through := a.Status(), releasedThrough(a, binlog.TableName{Schema: "a", Name: "b"})
+		st, through := a.Status(), releasedThrough(a, catalog.TableName{Schema: "a", Name: "b"})
 		shown := strings.Contains(strings.Join(st.Warnings, " "), "not deleted until")
 		if releases(a, id) == c.held || through.After(p.previous.Through) == c.held || shown != c.held || st.Unknown != 1 {
 			t.Errorf("%s: %+v, released through %v, with %v", name, st, through, losses)
@@ -309,7 +309,7 @@ func TestALossOfHistoryOrOfRecordsVoidsWhatWasAudited(t *testing.T) {
 		a := New(&Options{Deletes: true}, nil, relay.AuditHooks{Losses: func() loss.List { return losses }})
 		a.state.Position, _ = gtid.ParseSet(server + ":1-7")
 		a.state.Through, a.state.Passes, a.tables = time.Now(), 1, []relay.AuditTable{{Covered: true}}
-		st, through := a.Status(), releasedThrough(a, binlog.TableName{})
+		st, through := a.Status(), releasedThrough(a, catalog.TableName{})
 		if st.Verified != trusted || releases(a, id) != trusted || through.IsZero() == trusted ||
 			strings.Contains(strings.Join(st.Warnings, " "), losses[0].ID) == trusted {
 			t.Errorf("during %s, released is %t and through %v: %+v", reason, releases(a, id), through, st)
@@ -402,7 +402,7 @@ func TestOtherTablesMakeThePositionsOfSkippedRowsUncertain(t *testing.T) {
 func TestAPolledTableThatWasUnreadableForAPassIsNotVerified(t *testing.T) {
 	t.Parallel()
 	var losses loss.List
-	table := outboxread.Table{Name: binlog.TableName{Schema: "a", Name: "b"}}
+	table := outboxread.Table{Name: catalog.TableName{Schema: "a", Name: "b"}}
 	o := &Options{Deletes: true, Logger: slog.New(slog.DiscardHandler)}
 	a := New(o, nil, relay.AuditHooks{
 		Losses: func() loss.List { return losses }, Save: func() {},
@@ -433,7 +433,7 @@ func TestAPolledTableThatWasUnreadableForAPassIsNotVerified(t *testing.T) {
 func TestANewTableIsAuditedFromItsFirstSightDespiteARestart(t *testing.T) {
 	t.Parallel()
 	type rules = map[string]Fingerprint
-	table := outboxread.Table{Name: binlog.TableName{Schema: "a", Name: "n"}}
+	table := outboxread.Table{Name: catalog.TableName{Schema: "a", Name: "n"}}
 	added := rules{"a.b": {"r", "c", all}, "a.n": {"s", "d", all}}
 	a := New(&Options{Rules: added}, nil, noLosses)
 	a.state.Rules = rules{"a.b": {"r", "c", all}}
@@ -534,7 +534,7 @@ func TestTheCommandOfALossReachesARowDatedJustBeforeItsPass(t *testing.T) {
 
 func TestTheCommandOfALossReachesADelayedRowWithoutATime(t *testing.T) {
 	t.Parallel()
-	table, now := outboxread.Table{Name: binlog.TableName{Schema: "a", Name: "b"}}, time.Now()
+	table, now := outboxread.Table{Name: catalog.TableName{Schema: "a", Name: "b"}}, time.Now()
 	p := &pass{walks: []*tableWalk{{table: table, from: &cursor{After: "7"}}}}
 	for id, want := range map[uint64]time.Time{7: time.Unix(0, 0), 8: now} {
 		var found passResult
@@ -550,7 +550,7 @@ func releases(a *Auditor, id gtid.GTID) bool {
 	return a.Releases(id) && !cleanup.OpenLosses(a.relay.Losses()).Hold(cleanup.Stored, &outbox.Policy{}, true)
 }
 
-func releasedThrough(a *Auditor, table binlog.TableName) time.Time {
+func releasedThrough(a *Auditor, table catalog.TableName) time.Time {
 	if cleanup.OpenLosses(a.relay.Losses()).Hold(cleanup.Expired, &outbox.Policy{}, true) {
 		return time.Time{}
 	}

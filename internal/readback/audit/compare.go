@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
@@ -50,7 +50,7 @@ const (
 type passResult struct {
 	checked, verifiedByDigest, missing, repaired int64 // numbers of rows
 
-	walkKeys            map[binlog.TableName]walkKey // for splitting a row's id into its key columns
+	walkKeys            map[catalog.TableName]walkKey // for splitting a row's id into its key columns
 	unknown             uncheckedRows
 	missingByTable      []missingRows
 	oldestMissing       time.Time            // the earliest known time of a missing row

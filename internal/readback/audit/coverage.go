@@ -8,7 +8,6 @@ import (
 	"strings"
 	"time"
 
-	"outbox-relay/binlog"
 	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/problem"
@@ -128,7 +127,7 @@ func isWalkable(c *catalog.Column) bool {
 
 // coverage describes, for "status" and "check", how the audit covers a table: by a walk and the binlog, by only one of
 // the two, or not at all.
-func (k walkKey) coverage(table binlog.TableName, rows *outboxread.Reader) relay.AuditTable {
+func (k walkKey) coverage(table catalog.TableName, rows *outboxread.Reader) relay.AuditTable {
 	t := relay.AuditTable{Table: table.String(), Covered: true}
 	switch {
 	case k.column != "" && rows.Binlog != nil:

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"time"
 
-	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
 	"outbox-relay/internal/table/trouble"
@@ -39,7 +39,7 @@ func (e comparisonError) Unwrap() error { return e.error }
 
 // tryExcludeTable handles an error from reading a table. It returns nil if it has excluded the table, so that the pass
 // can continue. Otherwise it returns the error, and the pass fails. err must already name the table.
-func (p *pass) tryExcludeTable(ctx context.Context, table binlog.TableName, err error) error {
+func (p *pass) tryExcludeTable(ctx context.Context, table catalog.TableName, err error) error {
 	// If access was denied, attach the GRANT statements that would allow it.
 	err = p.opts.Grants.Advise(p.conn, err, table)
 	switch {
@@ -80,7 +80,7 @@ func (p *pass) eachWalk(ctx context.Context, step func(*tableWalk) error) error 
 	return nil
 }
 
-func wrapTableError(table binlog.TableName, err error) error {
+func wrapTableError(table catalog.TableName, err error) error {
 	if err == nil {
 		return nil
 	}
@@ -90,7 +90,7 @@ func wrapTableError(table binlog.TableName, err error) error {
 // keepExcludedCursors adds the suspended cursors of the excluded tables to cursors, which the next pass will start
 // from. It also clears the recorded errors of all other tables.
 func (p *pass) keepExcludedCursors(cursors map[string]*cursor) {
-	p.failingTables.Keep(func(table binlog.TableName) bool { return p.excludedTables[table] })
+	p.failingTables.Keep(func(table catalog.TableName) bool { return p.excludedTables[table] })
 	for table := range p.excludedTables {
 		if p.previous.Cursors[table.String()] != nil {
 			cursors[table.String()] = p.suspendedCursor(table)
@@ -100,7 +100,7 @@ func (p *pass) keepExcludedCursors(cursors map[string]*cursor) {
 
 // suspendedCursor returns the next cursor for a table that this pass has not read. The table must have a previous
 // cursor.
-func (p *pass) suspendedCursor(table binlog.TableName) *cursor {
+func (p *pass) suspendedCursor(table catalog.TableName) *cursor {
 	c := *p.previous.Cursors[table.String()]
 	if c.SuspendedAt.IsZero() {
 		c.SuspendedAt, c.SuspendedPosition = p.previous.Through, p.previous.Position
@@ -123,7 +123,7 @@ func (p *pass) suspendedCursor(table binlog.TableName) *cursor {
 // read the INSERTs of the tables' rows, so this pass takes over what they learned: which rows were skipped, and which
 // transactions the rows can belong to.
 func (p *pass) prepareResumedTables() {
-	p.resumedTables = map[binlog.TableName]bool{}
+	p.resumedTables = map[catalog.TableName]bool{}
 	for name, c := range p.previous.Cursors {
 		table, err := router.ParseTableName(name)
 		if c.SuspendedAt.IsZero() || err != nil {
@@ -169,7 +169,7 @@ func (a *Auditor) auditedThrough() time.Time {
 	}
 
 	for name, c := range a.state.Cursors {
-		if table, err := router.ParseTableName(name); err == nil && a.failingTables.Has(binlog.TableName(table)) {
+		if table, err := router.ParseTableName(name); err == nil && a.failingTables.Has(catalog.TableName(table)) {
 			through = earliest(through, c.SuspendedAt)
 		}
 	}

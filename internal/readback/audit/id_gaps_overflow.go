@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
 	"outbox-relay/router"
@@ -57,7 +57,7 @@ func rangesContain(ranges []idRange, id uint64) bool {
 
 // loadOverflowRanges sets p.overflowRanges from the cursors of the tables that the pass reads.
 func (p *pass) loadOverflowRanges() {
-	p.overflowRanges = map[binlog.TableName][]idRange{}
+	p.overflowRanges = map[catalog.TableName][]idRange{}
 	for _, w := range p.walks {
 		if w.from != nil && w.from.Overflow != "" {
 			p.overflowRanges[w.table.Name] = parseRanges(w.from.Overflow)

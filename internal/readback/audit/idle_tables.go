@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/readback/outboxread"
 )
@@ -26,7 +26,7 @@ const (
 //
 // It returns nothing in poll mode (p.reader.Binlog is nil), where every table needs further queries to show that it is
 // not reusing ids.
-func (p *pass) findIdleWalks(ctx context.Context) map[binlog.TableName]*tableWalk {
+func (p *pass) findIdleWalks(ctx context.Context) map[catalog.TableName]*tableWalk {
 	if p.reader.Binlog == nil || len(p.reader.Tables) < minTablesToBatch {
 		return nil
 	}
@@ -38,7 +38,7 @@ func (p *pass) findIdleWalks(ctx context.Context) map[binlog.TableName]*tableWal
 		}
 	}
 
-	idle := map[binlog.TableName]*tableWalk{}
+	idle := map[catalog.TableName]*tableWalk{}
 	for batch := range slices.Chunk(walks, tablesPerStatement) {
 		ends := make([]string, len(batch))
 		for i, w := range batch {

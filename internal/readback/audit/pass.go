@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
@@ -39,10 +39,10 @@ type pass struct {
 	coverage     []relay.AuditTable // one for each of reader.Tables, in the same order
 	sample       *sample            // the rows of which only the keys are read; nil if all rows are read in full
 
-	readFromStart  map[string]bool                // polled tables that are new or reuse ids, so all their rows are read
-	excludedTables map[binlog.TableName]bool      // tables that this pass cannot read, and leaves to a later pass
-	resumedTables  map[binlog.TableName]bool      // tables that earlier passes excluded, and that this pass reads
-	overflowRanges map[binlog.TableName][]idRange // the parsed cursor.Overflow of each table
+	readFromStart  map[string]bool                 // polled tables that are new or reuse ids, so all their rows are read
+	excludedTables map[catalog.TableName]bool      // tables that this pass cannot read, and leaves to a later pass
+	resumedTables  map[catalog.TableName]bool      // tables that earlier passes excluded, and that this pass reads
+	overflowRanges map[catalog.TableName][]idRange // the parsed cursor.Overflow of each table
 
 	// The next fields describe the target. findCurrentEnds sets them to the present. If the pass is catching up,
 	// chooseTarget then replaces began, through, position and executed with the values of the earlier target.

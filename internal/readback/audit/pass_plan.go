@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/relay"
@@ -43,12 +43,12 @@ func (p *pass) findCurrentEnds(ctx context.Context) (err error) {
 
 	// Keep the cached walk columns only for the tables that are still listed.
 	known := p.walkKeys
-	p.walkKeys = map[binlog.TableName]walkKey{}
+	p.walkKeys = map[catalog.TableName]walkKey{}
 	for _, t := range p.reader.Tables {
 		p.walkKeys[t.Name] = known[t.Name]
 	}
 
-	p.readFromStart, p.excludedTables = map[string]bool{}, map[binlog.TableName]bool{}
+	p.readFromStart, p.excludedTables = map[string]bool{}, map[catalog.TableName]bool{}
 	// Tables without new rows are found in bulk. A table that fails here is left to a later pass, if possible.
 	idle := p.findIdleWalks(ctx)
 	for _, t := range p.reader.Tables {

@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"time"
 
-	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/router"
@@ -37,7 +37,7 @@ func (p *pass) findRemovedRules() rulehistory.Rules {
 // hasNoRule reports whether none of the current rules applies to a table.
 func (p *pass) hasNoRule(table string) bool {
 	name, err := router.ParseTableName(table)
-	return err == nil && !anyRuleCovers(p.opts.Rules, binlog.TableName(name))
+	return err == nil && !anyRuleCovers(p.opts.Rules, catalog.TableName(name))
 }
 
 // tableExists reports whether a table is among the tables of this pass, and is present. A table that the account may

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/router"
 )
@@ -29,7 +29,7 @@ func Rename(text json.RawMessage, from, to router.TableName, unread *gtid.Set) j
 		return text // the audit has never run, or the value is damaged, which its next start reports
 	}
 
-	before, after := binlog.TableName(from).String(), binlog.TableName(to).String()
+	before, after := catalog.TableName(from).String(), catalog.TableName(to).String()
 	// The position header of a polled record contains its table's name. Renamed tells the next pass that those headers may
 	// have the old name, so that it does not rely on them to identify rows.
 	if c := s.Cursors[before]; c != nil {
@@ -69,9 +69,9 @@ func WasRenamed(
 ) (bool, error) {
 	// Only the cursors are needed, so no current rules are passed.
 	s, _ := decodeState(text, nil, time.Now())
-	c := s.Cursors[binlog.TableName(from).String()]
+	c := s.Cursors[catalog.TableName(from).String()]
 	for _, t := range rows.Tables {
-		if c == nil || c.CreatedAt == "" || t.Name != binlog.TableName(to) {
+		if c == nil || c.CreatedAt == "" || t.Name != catalog.TableName(to) {
 			continue
 		}
 

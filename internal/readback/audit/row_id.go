@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"strings"
 
-	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
 	"outbox-relay/router"
@@ -63,7 +63,7 @@ func splitCompositeID(id string, extraColumns []string) (columns, values []strin
 }
 
 // extraKeyColumnsOf returns the columns that withCompositeID appends to the ids of a table.
-func extraKeyColumnsOf(table string, keys map[binlog.TableName]walkKey) (columns []string) {
+func extraKeyColumnsOf(table string, keys map[catalog.TableName]walkKey) (columns []string) {
 	for name, key := range keys {
 		if router.TableName(name).String() == table {
 			columns = key.extraKeyColumns

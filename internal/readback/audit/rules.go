@@ -4,7 +4,7 @@ import (
 	"maps"
 	"slices"
 
-	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/router"
 )
@@ -74,10 +74,10 @@ func (p *pass) relevantRuleHistory() *rulehistory.History {
 }
 
 // hadRules reports whether a table had rules at the last pass.
-func (p *pass) hadRules(table binlog.TableName) bool { return anyRuleCovers(p.previous.Rules, table) }
+func (p *pass) hadRules(table catalog.TableName) bool { return anyRuleCovers(p.previous.Rules, table) }
 
 // anyRuleCovers reports whether one of the table names or patterns in rules matches a table, ignoring case.
-func anyRuleCovers(rules map[string]Fingerprint, table binlog.TableName) bool {
+func anyRuleCovers(rules map[string]Fingerprint, table catalog.TableName) bool {
 	const foldCase = true
 	for rule := range rules {
 		name, err := router.ParseTableName(rule)

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/support/backoff"
 )
 
@@ -105,7 +105,7 @@ func (a *Auditor) addCurrentTarget(ctx context.Context, p *pass) error {
 		return err
 	}
 	// Forget the errors of the tables that could be read this time.
-	p.failingTables.Keep(func(table binlog.TableName) bool { return p.excludedTables[table] })
+	p.failingTables.Keep(func(table catalog.TableName) bool { return p.excludedTables[table] })
 
 	// A table that has just got its first rule has no cursor yet. The next pass starts it at the end that it has then, so
 	// a target from now would lie before the table's starting point.

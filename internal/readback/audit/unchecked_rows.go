@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
@@ -154,8 +154,8 @@ func (p *pass) recordUnreadTables() {
 
 // tablesReadFromCursor reports for each table whether it is read from where the last pass ended, so that no row is left
 // out. That includes a table that cannot be read now, if it keeps its cursor for a later pass.
-func (p *pass) tablesReadFromCursor() map[binlog.TableName]bool {
-	read := map[binlog.TableName]bool{}
+func (p *pass) tablesReadFromCursor() map[catalog.TableName]bool {
+	read := map[catalog.TableName]bool{}
 	for table := range p.excludedTables {
 		read[table] = p.previous.Cursors[table.String()] != nil && !p.previous.ModeSwitched
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/support/backoff"
@@ -108,7 +109,7 @@ func (r *Reader) HasRowOlderThanBinlog(ctx context.Context, s Selection, begin t
 
 // IsSelectDenied reports whether the MySQL account is denied SELECT on a table. The server does not list such a table,
 // so a rule with a pattern does not find the table.
-func (r *Reader) IsSelectDenied(ctx context.Context, table binlog.TableName) (bool, error) {
+func (r *Reader) IsSelectDenied(ctx context.Context, table catalog.TableName) (bool, error) {
 	c, err := mysqlconn.Dial(ctx, r.Login)
 	if err != nil {
 		return false, err

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
-	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/table/rowid"
 )
@@ -19,7 +19,7 @@ import (
 // DeleteStatement returns SQL that deletes the rows with the given ids, which are values of Row.ID. It returns "" if
 // ids is empty. It also returns "" unless the id column is the whole primary key, because the statement could otherwise
 // delete other rows with the same id.
-func DeleteStatement(table binlog.TableName, columns []event.Column, ids []string) string {
+func DeleteStatement(table catalog.TableName, columns []event.Column, ids []string) string {
 	// The empty name selects the default id column: the one named "id", or else a primary key of one column.
 	i := idColumn(columns, "")
 	if i < 0 || !columns[i].PrimaryKey || len(ids) == 0 {

@@ -3,8 +3,8 @@ package outboxread
 import (
 	"testing"
 
-	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
+	"outbox-relay/internal/mysql/catalog"
 )
 
 func TestDeleteStatementMatchesOnlyTheNamedRows(t *testing.T) {
@@ -24,7 +24,7 @@ func TestDeleteStatementMatchesOnlyTheNamedRows(t *testing.T) {
 		"a part of a key":  {[]event.Column{tenant, number}, []string{"1"}, ""},
 		"outside of a key": {[]event.Column{tenant, {Name: "id", Type: event.ColumnLong}}, []string{"1"}, ""},
 	} {
-		if got := DeleteStatement(binlog.TableName{Schema: "a", Name: "b"}, c.columns, c.ids); got != c.want {
+		if got := DeleteStatement(catalog.TableName{Schema: "a", Name: "b"}, c.columns, c.ids); got != c.want {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
 		}
 	}

@@ -7,8 +7,8 @@ import (
 	"strconv"
 	"strings"
 
-	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/router"
@@ -67,7 +67,7 @@ func (n *IDSelection) Count() (count int64) {
 // forTable returns the selected ids of a table, or nil if the selection has no entry for the table. It prefers an exact
 // match of the name. Failing that, it ignores case, because a row from the binlog spells its table's name as the rule
 // does, which may differ from the server's spelling.
-func (n *IDSelection) forTable(table binlog.TableName) (found *tableIDs) {
+func (n *IDSelection) forTable(table catalog.TableName) (found *tableIDs) {
 	if n == nil {
 		return nil
 	}
@@ -94,7 +94,7 @@ func (s *Selection) MatchesIDs(row *Row) bool {
 		return true
 	}
 
-	table := binlog.TableName{Schema: row.Table.Schema, Name: row.Table.Name}
+	table := catalog.TableName{Schema: row.Table.Schema, Name: row.Table.Name}
 	// Covers is false for a table that s.Table excludes or that has no entry, so t is not nil in the later cases.
 	switch t := s.IDs.forTable(table); {
 	case !s.Covers(table):

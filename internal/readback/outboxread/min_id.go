@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/problem/loss"
@@ -43,12 +43,12 @@ func (m MinID) Bounds() []string {
 }
 
 // MinIDs has a MinID for each table. A table without an entry must be scanned from its start.
-type MinIDs map[binlog.TableName]MinID
+type MinIDs map[catalog.TableName]MinID
 
 // add updates a table's entry for one INSERT. The caller adds the INSERTs in commit order, and inRange is true if the
 // INSERT was committed in the time range. add removes the entry if the id is unusable (0), or if the lowest id so far
 // was committed in the range. That includes the case in which the table had no INSERT in the hour before the range.
-func (m MinIDs) add(table binlog.TableName, id uint64, inRange bool) {
+func (m MinIDs) add(table catalog.TableName, id uint64, inRange bool) {
 	minID := m[table]
 	isLowest := minID.ID == 0 || id < minID.ID
 	switch {

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"testing"
 
-	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/catalog"
 )
 
 func TestAFloorIsBelowEveryRowOfItsRange(t *testing.T) {
@@ -21,7 +21,7 @@ func TestAFloorIsBelowEveryRowOfItsRange(t *testing.T) {
 		"a long transaction":       {[]uint64{500}, []uint64{501, 400, 502}, nil},
 		"an id that is not usable": {[]uint64{500, 0, 501}, []uint64{502}, nil},
 	} {
-		table := binlog.TableName{Schema: "shop", Name: "outbox"}
+		table := catalog.TableName{Schema: "shop", Name: "outbox"}
 		floors := MinIDs{table: {Column: "id"}}
 		for i, id := range slices.Concat(c.before, c.inRange) {
 			if _, wanted := floors[table]; wanted {

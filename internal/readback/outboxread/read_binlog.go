@@ -10,6 +10,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/support/backoff"
@@ -98,7 +99,7 @@ func (r *Reader) readAndAdvance(
 	// tenant whose tables were dropped may be unreadable. After a rename, the selected table's rows may be under another
 	// name, so all tables are decoded.
 	if !s.Table.IsPattern() && len(r.Renames.Tables) == 0 {
-		hooks.Only = binlog.TableName(s.Table)
+		hooks.Only = catalog.TableName(s.Table)
 	}
 
 	ctx, cancel := context.WithCancelCause(ctx)

@@ -8,9 +8,9 @@ import (
 	"strings"
 	"time"
 
-	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/ddl"
 	"outbox-relay/router"
 )
@@ -99,7 +99,7 @@ const (
 func (r *Reader) changesTables(effects []ddl.Effect, afterRows bool) bool {
 	// A former name counts too, because the older part of the binlog has a renamed table's rows under that name.
 	watched := func(t ddl.Table) bool {
-		return r.hasRules(router.TableName(t)) || slices.Contains(r.Renames.FormerNames(), binlog.TableName(t))
+		return r.hasRules(router.TableName(t)) || slices.Contains(r.Renames.FormerNames(), catalog.TableName(t))
 	}
 
 	return slices.ContainsFunc(effects, func(e ddl.Effect) bool {

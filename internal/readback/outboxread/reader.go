@@ -22,6 +22,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/table/outbox"
@@ -46,7 +47,7 @@ type Reader struct {
 	Binlog   *Binlog         // nil in poll mode
 
 	// OtherOutboxes are outbox tables or patterns that are not read. A change to them leaves Row.Alone set.
-	OtherOutboxes []binlog.TableName
+	OtherOutboxes []catalog.TableName
 
 	// LockWait limits how long ReadTable waits for a locked table. Zero sets no limit of its own.
 	LockWait time.Duration
@@ -99,7 +100,7 @@ var ErrPurged = errors.New("the binlog does not go back to --since")
 
 // Table has the settings with which one outbox table is read.
 type Table struct {
-	Name      binlog.TableName
+	Name      catalog.TableName
 	OrderBy   string // the column in order_by; if it is empty, Scan decides the order
 	JSONTypes bool   // look up the types of ambiguous JSON values; see snapshot.Table
 	// CreatedAt and Timestamp name the columns that can supply a row's time. Timestamp is the rule's timestamp column,
@@ -145,7 +146,7 @@ func (s *Selection) HasTimeRange() bool { return !s.Since.IsZero() || !s.Until.I
 
 // Covers reports whether s includes rows of a table. If s lists ids, the table must have an entry in s.IDs. If s.Table
 // is set, it must match the table, including the case of its name.
-func (s *Selection) Covers(table binlog.TableName) bool {
+func (s *Selection) Covers(table catalog.TableName) bool {
 	if s.IDs != nil && s.IDs.forTable(table) == nil {
 		return false
 	}
@@ -183,7 +184,7 @@ type Row struct {
 // TableOf returns the name under which a row's table is listed in r.Tables. That can differ from the name in a row from
 // the binlog, because the table may have been renamed, and because such a row spells the name as its rule does. If
 // r.Tables has no such table, as after a DROP, the result is that of currentTableName.
-func (r *Reader) TableOf(row *Row) binlog.TableName {
+func (r *Reader) TableOf(row *Row) catalog.TableName {
 	name := r.currentTableName(row)
 	for i := 0; r.FoldCase && row.FromBinlog && i < len(r.Tables); i++ {
 		if t := r.Tables[i].Name; strings.EqualFold(t.Name, name.Name) && strings.EqualFold(t.Schema, name.Schema) {
@@ -196,12 +197,12 @@ func (r *Reader) TableOf(row *Row) binlog.TableName {
 // currentTableName returns the name of a row's table. If the row is from the binlog and the table was renamed after the
 // row's commit, the result is the new name, provided that a rule covers the new name. Renames.NameNow applies, in
 // order, all renames since the given commit time. A row from a table already has the current name.
-func (r *Reader) currentTableName(row *Row) binlog.TableName {
+func (r *Reader) currentTableName(row *Row) catalog.TableName {
 	name := router.TableName{Schema: row.Table.Schema, Name: row.Table.Name}
 	if now := r.Renames.NameNow(name, row.Micros); row.FromBinlog && now != name && r.hasRules(now) {
 		name = now
 	}
-	return binlog.TableName(name)
+	return catalog.TableName(name)
 }
 
 // hasRules reports whether any rule covers the table, ignoring case.
@@ -212,11 +213,11 @@ func (r *Reader) hasRules(table router.TableName) bool {
 // RoutedName returns the table name that the relay passes to the router. The spelling matters, because the name can
 // become part of a record. In binlog mode, on a server that ignores case, the relay uses the spelling of the rule that
 // names the table: for the rule shop.Outbox, the table shop.outbox is routed as shop.Outbox.
-func (r *Reader) RoutedName(table binlog.TableName) binlog.TableName {
+func (r *Reader) RoutedName(table catalog.TableName) catalog.TableName {
 	if r.FoldCase && r.Binlog != nil {
 		for _, rule := range r.Router.Tables() {
 			if !rule.IsPattern() && rule.Covers(router.TableName(table), true) {
-				return binlog.TableName(rule)
+				return catalog.TableName(rule)
 			}
 		}
 	}
@@ -279,7 +280,7 @@ func (r *Reader) bindingOf(row *Row) (*router.Binding, error) {
 	// covers that name, although TableOf may report the row under the new name. Renames.Bind also finds a column under its
 	// other names, if the column was renamed.
 	table := *row.Table
-	name := binlog.TableName{Schema: table.Schema, Name: table.Name}
+	name := catalog.TableName{Schema: table.Schema, Name: table.Name}
 	if !r.hasRules(router.TableName(name)) {
 		name = r.currentTableName(row)
 	}

@@ -4,8 +4,8 @@ import (
 	"slices"
 	"testing"
 
-	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/router"
@@ -80,7 +80,7 @@ func TestACorrectedRowDoesNotBecomeItsPoisonInsert(t *testing.T) {
 	r := bareRun(Request{})
 	p := insertPairing{runParams: r.runParams, tables: r.tables, ruleHistory: &r.builder.ruleHistory,
 		row: entry{kind: kindTableRow}}
-	number := p.tables.numberOf(binlog.TableName{Schema: "a", Name: "b"})
+	number := p.tables.numberOf(catalog.TableName{Schema: "a", Name: "b"})
 	p.tables.list[number].usesCommitOrder = true
 
 	p.merge(&entry{kind: kindBinlogRow, routing: isPoison})

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/support/quote"
@@ -158,7 +158,7 @@ func (src *rowSource) warnAboutUnreadRows(ctx context.Context) error {
 		if t.wasRead || q.From == FromBinlog {
 			continue
 		}
-		denied, err := src.Rows.IsSelectDenied(ctx, binlog.TableName(t.parsed))
+		denied, err := src.Rows.IsSelectDenied(ctx, catalog.TableName(t.parsed))
 		if err != nil {
 			return err
 		}

@@ -13,11 +13,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/kafka/conn"
 	"outbox-relay/internal/kafka/kafkaread"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/router"
@@ -158,7 +158,7 @@ func (x *traffic) verifier(t *testing.T, cluster *kafkaread.Cluster, producer *k
 	sandbox.Require(t, err)
 	rows := &outboxread.Reader{Router: rules}
 	for _, table := range trafficTables {
-		rows.Tables = append(rows.Tables, outboxread.Table{Name: binlog.TableName{Schema: table.Schema, Name: table.Name}})
+		rows.Tables = append(rows.Tables, outboxread.Table{Name: catalog.TableName{Schema: table.Schema, Name: table.Name}})
 	}
 	if !x.polls {
 		rows.Binlog = new(outboxread.Binlog)

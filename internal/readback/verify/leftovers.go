@@ -7,9 +7,9 @@ import (
 	"maps"
 	"time"
 
-	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
 	"outbox-relay/internal/cleanup"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/router"
@@ -195,7 +195,7 @@ func (r *Report) Remaining() RemainingRows {
 
 	// The statement needs a single table and the ids of all counted rows.
 	if request.Table != (router.TableName{}) && remaining.Count == int64(len(remaining.ids)) {
-		remaining.DeleteSQL = outboxread.DeleteStatement(binlog.TableName(request.Table), request.columns, remaining.ids)
+		remaining.DeleteSQL = outboxread.DeleteStatement(catalog.TableName(request.Table), request.columns, remaining.ids)
 	}
 	return remaining
 }

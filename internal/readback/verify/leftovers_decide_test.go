@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"outbox-relay/binlog"
 	"outbox-relay/internal/kafka/kafkaread"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/table/rulehistory"
@@ -87,7 +87,7 @@ func joinLeftover(t *testing.T, changes ...leftoverChange) *Report {
 		change(&c)
 	}
 
-	name := binlog.TableName{Schema: "a", Name: "b"}
+	name := catalog.TableName{Schema: "a", Name: "b"}
 	rows := &outboxread.Reader{Tables: []outboxread.Table{{Name: name, Policy: outbox.Policy{Swept: c.swept}}}}
 	r := (&Verifier{Rows: rows, Progress: new(outboxread.Progress), TempDir: t.TempDir()}).newRun(Request{})
 	defer r.store.entries.Close()

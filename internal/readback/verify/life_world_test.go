@@ -13,12 +13,12 @@ import (
 
 	"github.com/IBM/sarama"
 
-	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/deadletter"
 	"outbox-relay/internal/kafka/republish"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/poisonrows"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/problem/rowlist"
@@ -124,7 +124,7 @@ func newWorld(rule, policy string) (*world, error) {
 	}
 	rules, err := router.New(router.Options{Rules: []router.Rule{r}})
 
-	tables := []outboxread.Table{{Name: binlog.TableName{Schema: "shop", Name: "outbox"}}}
+	tables := []outboxread.Table{{Name: catalog.TableName{Schema: "shop", Name: "outbox"}}}
 	return &world{
 		rule: rule, policy: policy, limit: topicLimit, fuse: -1, crashesAfter: -1, place: kafka.Place{Offset: -1},
 		reader: &outboxread.Reader{Router: rules, Tables: tables, Binlog: new(outboxread.Binlog)},

@@ -12,10 +12,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"outbox-relay/binlog"
 	"outbox-relay/internal/kafka/conn"
 	"outbox-relay/internal/kafka/kafkaread"
 	"outbox-relay/internal/kafka/republish"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/internal/testkit/sandbox"
@@ -154,7 +154,7 @@ func (s *scene) connect(brokers []string) {
 	sandbox.Require(s.t, err)
 
 	never := func(int) bool { return false }
-	tables := []outboxread.Table{{Name: binlog.TableName{Schema: "shop", Name: "outbox_0"}}}
+	tables := []outboxread.Table{{Name: catalog.TableName{Schema: "shop", Name: "outbox_0"}}}
 	s.verifier = &Verifier{
 		Rows:    &outboxread.Reader{Router: rules, Tables: tables, Binlog: new(outboxread.Binlog)},
 		Cluster: cluster, Progress: new(outboxread.Progress), IDHeaders: []string{"id"}, DeadLetterTopics: []string{"dead"},

@@ -7,8 +7,8 @@ import (
 	"math"
 	"slices"
 
-	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/support/extsort"
 )
@@ -131,7 +131,7 @@ func (r *run) eachRowInRepairOrder(
 	sorted := newRowSorter(r.TempDir)
 	defer sorted.Close()
 	var count uint64
-	latestSeq := map[binlog.TableName]uint32{} // the highest insertSeq of each table so far
+	latestSeq := map[catalog.TableName]uint32{} // the highest insertSeq of each table so far
 	err := read(func(row *outboxread.Row) error {
 		insertSeq, ok := wanted.take(&d.entry)
 		// Only in a table that is read in the order of writing (Ordered) does the preceding row say anything about this one.

@@ -1,7 +1,7 @@
 package verify
 
 import (
-	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/table/outbox"
 	"outbox-relay/router"
 )
@@ -38,7 +38,7 @@ type table struct {
 }
 
 // numberOf returns the number of a table, and adds the table if it is new.
-func (ts *tableSet) numberOf(name binlog.TableName) int32 {
+func (ts *tableSet) numberOf(name catalog.TableName) int32 {
 	text := router.TableName(name).String()
 	if i, known := ts.index[text]; known {
 		return i
@@ -64,7 +64,7 @@ func (ts *tableSet) marksRows(e *entry) bool {
 		return false
 	}
 
-	policy, _ := ts.Marking.Rules.PolicyOf(binlog.TableName(ts.list[e.table].parsed), ts.Rows.FoldCase)
+	policy, _ := ts.Marking.Rules.PolicyOf(catalog.TableName(ts.list[e.table].parsed), ts.Rows.FoldCase)
 	return policy.Action == outbox.Mark
 }
 

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"time"
 
-	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/router"
 )
 
@@ -27,11 +27,11 @@ const Unused = "none"
 // Policy is a table's after_publish setting.
 type Policy struct {
 	Action          Action
-	Retention       time.Duration    // of Mark; 0 keeps marked rows for ever
-	Delay           time.Duration    // of Delete, from a row's commit
-	Archive         binlog.TableName // may contain {schema} and {table}; zero for none
-	Columns         Columns          // an empty name means the usual one, if the table has it
-	Values          Values           // an empty value means the usual one
+	Retention       time.Duration     // of Mark; 0 keeps marked rows for ever
+	Delay           time.Duration     // of Delete, from a row's commit
+	Archive         catalog.TableName // may contain {schema} and {table}; zero for none
+	Columns         Columns           // an empty name means the usual one, if the table has it
+	Values          Values            // an empty value means the usual one
 	MinimalRowImage bool
 	// Swept is set for Delete if Kafka's acknowledgement is not enough, because of the audit or the delay. A row that the
 	// follower does not find in the binlog then stays until package sweep has read it back.
@@ -58,25 +58,25 @@ func (p Policy) Deletes() bool { return p.Action == Delete || p.Retention > 0 }
 func (p Policy) Prompt() bool { return p.Action != None && !p.Swept }
 
 // ArchiveOf returns the archive of a table or pattern, and whether there is one.
-func (p Policy) ArchiveOf(table binlog.TableName) (binlog.TableName, bool) {
+func (p Policy) ArchiveOf(table catalog.TableName) (catalog.TableName, bool) {
 	fill := strings.NewReplacer("{schema}", table.Schema, "{table}", table.Name).Replace
-	return binlog.TableName{Schema: fill(p.Archive.Schema), Name: fill(p.Archive.Name)}, p.Archive.Name != ""
+	return catalog.TableName{Schema: fill(p.Archive.Schema), Name: fill(p.Archive.Name)}, p.Archive.Name != ""
 }
 
 // Rule is what marking needs to know of a configured rule.
 type Rule struct {
-	Table         binlog.TableName // or a pattern
+	Table         catalog.TableName // or a pattern
 	When, WhenNot map[string][]string
 	Policy        Policy
 }
 
 // Covers reports whether the rule's name or pattern matches a table.
-func (r *Rule) Covers(table binlog.TableName, foldCase bool) bool {
+func (r *Rule) Covers(table catalog.TableName, foldCase bool) bool {
 	return r.Table.Matches([]byte(table.Schema), []byte(table.Name), foldCase)
 }
 
 // Excludes reports whether a condition on @table or @database fails for a table that the rule covers.
-func (r *Rule) Excludes(table binlog.TableName) bool {
+func (r *Rule) Excludes(table catalog.TableName) bool {
 	onNames := func(conditions map[string][]string) map[string][]string {
 		out := maps.Clone(conditions)
 		maps.DeleteFunc(out, func(key string, _ []string) bool { return !strings.HasPrefix(key, "@") })
@@ -110,7 +110,7 @@ func (rules Rules) Delay() (delay time.Duration) {
 }
 
 // PolicyOf returns the policy of the first rule that can match rows of a table, and whether the table is watched.
-func (rules Rules) PolicyOf(table binlog.TableName, foldCase bool) (_ Policy, watched bool) {
+func (rules Rules) PolicyOf(table catalog.TableName, foldCase bool) (_ Policy, watched bool) {
 	for i := range rules {
 		if r := &rules[i]; r.Covers(table, foldCase) {
 			watched = true
@@ -123,6 +123,6 @@ func (rules Rules) PolicyOf(table binlog.TableName, foldCase bool) (_ Policy, wa
 }
 
 // LeavesOut reports whether no rule can match rows of a table, whatever their values.
-func (rules Rules) LeavesOut(table binlog.TableName, foldCase bool) bool {
+func (rules Rules) LeavesOut(table catalog.TableName, foldCase bool) bool {
 	return !slices.ContainsFunc(rules, func(r Rule) bool { return r.Covers(table, foldCase) && !r.Excludes(table) })
 }

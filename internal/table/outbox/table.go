@@ -8,7 +8,6 @@ import (
 	"strings"
 	"time"
 
-	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
 	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
@@ -23,7 +22,7 @@ const queryTimeout = 30 * time.Second
 type Table struct {
 	*Layout
 
-	Name      binlog.TableName
+	Name      catalog.TableName
 	Policy    Policy
 	Described *catalog.Table
 
@@ -35,7 +34,7 @@ type Table struct {
 }
 
 // Tables returns the tables of the rules that have an action, each once. It expands patterns.
-func (rules Rules) Tables(ctx context.Context, c *mysqlconn.Conn, foldCase bool) ([]binlog.TableName, error) {
+func (rules Rules) Tables(ctx context.Context, c *mysqlconn.Conn, foldCase bool) ([]catalog.TableName, error) {
 	visible, err := rules.Visible(ctx, c)
 	if err != nil {
 		return nil, err
@@ -44,12 +43,12 @@ func (rules Rules) Tables(ctx context.Context, c *mysqlconn.Conn, foldCase bool)
 }
 
 // Visible returns all tables that the account can see, or nil if no rule has a pattern.
-func (rules Rules) Visible(ctx context.Context, c *mysqlconn.Conn) ([]binlog.TableName, error) {
+func (rules Rules) Visible(ctx context.Context, c *mysqlconn.Conn) ([]catalog.TableName, error) {
 	if !slices.ContainsFunc(rules, func(r Rule) bool { return r.Table.IsPattern() }) {
 		return nil, nil
 	}
-	visible := []binlog.TableName{}
-	err := catalog.EachTable(ctx, c, queryTimeout, func(t binlog.TableName) { visible = append(visible, t) })
+	visible := []catalog.TableName{}
+	err := catalog.EachTable(ctx, c, queryTimeout, func(t catalog.TableName) { visible = append(visible, t) })
 	if err != nil {
 		return nil, fmt.Errorf("listing the tables: %w", err)
 	}
@@ -57,12 +56,12 @@ func (rules Rules) Visible(ctx context.Context, c *mysqlconn.Conn) ([]binlog.Tab
 }
 
 // Among is Tables for a result of Visible.
-func (rules Rules) Among(visible []binlog.TableName, foldCase bool) (tables []binlog.TableName) {
-	seen := map[binlog.TableName]bool{}
+func (rules Rules) Among(visible []catalog.TableName, foldCase bool) (tables []catalog.TableName) {
+	seen := map[catalog.TableName]bool{}
 	for _, r := range rules {
-		names := []binlog.TableName{r.Table}
+		names := []catalog.TableName{r.Table}
 		if r.Table.IsPattern() {
-			names = slices.DeleteFunc(slices.Clone(visible), func(t binlog.TableName) bool {
+			names = slices.DeleteFunc(slices.Clone(visible), func(t catalog.TableName) bool {
 				return !r.Table.Matches([]byte(t.Schema), []byte(t.Name), foldCase)
 			})
 		}
@@ -77,7 +76,7 @@ func (rules Rules) Among(visible []binlog.TableName, foldCase bool) (tables []bi
 
 // Describe looks up a table and applies its policy. mysqlconn.TableMissing recognizes the error for a dropped table.
 func (rules Rules) Describe(
-	ctx context.Context, c *mysqlconn.Conn, name binlog.TableName, foldCase bool,
+	ctx context.Context, c *mysqlconn.Conn, name catalog.TableName, foldCase bool,
 ) (*Table, error) {
 	t := &Table{Name: name}
 	t.Policy, _ = rules.PolicyOf(name, foldCase)

@@ -12,8 +12,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"outbox-relay/binlog"
 	"outbox-relay/internal/cleanup/afterpublish"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/backoff"
@@ -76,7 +76,7 @@ type Backlog struct {
 	// These fields belong to Run.
 	conn       *conn
 	opened     time.Time // when conn was opened
-	tables     map[binlog.TableName]*tableBacklog
+	tables     map[catalog.TableName]*tableBacklog
 	idleTables afterpublish.IdleTables
 }
 
@@ -156,7 +156,7 @@ func (b *Backlog) measure(ctx context.Context, values map[series]float64) (err e
 
 	names, err := b.opts.tables(ctx, b.conn)
 	known, resting := b.tables, b.idleTables.TablesToSkip(names)
-	b.tables = map[binlog.TableName]*tableBacklog{}
+	b.tables = map[catalog.TableName]*tableBacklog{}
 	for _, name := range names {
 		m := cmp.Or(known[name], &tableBacklog{})
 		if !resting[name] { // a table that is skipped keeps its last values
@@ -196,7 +196,7 @@ func (m *tableBacklog) addTo(values map[series]float64, label string) {
 }
 
 // measureTable replaces the values of m.
-func (b *Backlog) measureTable(ctx context.Context, name binlog.TableName, m *tableBacklog) (err error) {
+func (b *Backlog) measureTable(ctx context.Context, name catalog.TableName, m *tableBacklog) (err error) {
 	m.values = map[*prometheus.Desc]float64{}
 	if m.layout == nil || m.layout.checkUnaltered(ctx, b.conn) != nil {
 		if m.layout, err = b.opts.describe(ctx, b.conn, name); err != nil {

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/checks"
@@ -51,7 +51,9 @@ func Check(ctx context.Context, o Options) (server string, findings []checks.Res
 		findings = append(findings, checks.New(checks.Warning, "primary", "", doubt))
 	}
 	for _, rule := range o.Marking {
-		matches := func(t binlog.TableName) bool { return rule.Table.Matches([]byte(t.Schema), []byte(t.Name), c.FoldCase) }
+		matches := func(t catalog.TableName) bool {
+			return rule.Table.Matches([]byte(t.Schema), []byte(t.Name), c.FoldCase)
+		}
 		if !slices.ContainsFunc(names, matches) {
 			findings = append(findings, checks.New(checks.Warning, checks.Tables, rule.Table.String(), "no table matches",
 				problem.Do("check the pattern and the user's privileges")))
@@ -82,7 +84,7 @@ func Check(ctx context.Context, o Options) (server string, findings []checks.Res
 }
 
 // unpollable returns the finding for a table that cannot be polled. It adds steps if err has none.
-func unpollable(name binlog.TableName, err error) checks.Result {
+func unpollable(name catalog.TableName, err error) checks.Result {
 	r := checks.Failure(checks.Table, name.String(), err)
 	switch {
 	case len(r.Steps) > 0:

@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"outbox-relay/binlog"
 	"outbox-relay/internal/cleanup/afterpublish"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/table/rowscan"
@@ -64,7 +64,7 @@ func expect[T comparable](t *testing.T, what string, got, want T) {
 
 // offlineTable returns a table that can record failures, as if it had been described.
 func offlineTable(name string) *table {
-	t := newTable(binlog.TableName{Schema: "app", Name: name})
+	t := newTable(catalog.TableName{Schema: "app", Name: name})
 	described := &outbox.Table{Name: t.name, Layout: &outbox.Layout{Values: outbox.Values{Failed: "FAILED"}}}
 	t.layout = &layout{Table: &afterpublish.Table{Table: described}}
 	return t

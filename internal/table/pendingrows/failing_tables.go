@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/problem"
@@ -75,8 +76,8 @@ func (p *Poller) handlePollError(ctx context.Context, t *table, err error, fresh
 }
 
 // namesStartingWith returns the name of t, followed by the names of all other tables.
-func (p *Poller) namesStartingWith(t *table) []binlog.TableName {
-	names := []binlog.TableName{t.name}
+func (p *Poller) namesStartingWith(t *table) []catalog.TableName {
+	names := []catalog.TableName{t.name}
 	for _, other := range p.tables {
 		if other != t {
 			names = append(names, other.name)
@@ -96,7 +97,7 @@ func (p *Poller) isEmptyPatternMatch(ctx context.Context, t *table) bool {
 }
 
 // haltAt returns the error with which the relay halts if a table cannot be polled.
-func haltAt(table binlog.TableName, err error) error {
+func haltAt(table catalog.TableName, err error) error {
 	halt := &binlog.SourceError{
 		Reason: binlog.ReasonPoll, Detail: "cannot poll table " + table.String(), Err: err, Retry: true,
 	}
@@ -204,12 +205,12 @@ func (w *writer) setAsidePostponed() {
 	claims := slices.Clone(w.settled)
 	w.mu.Unlock()
 
-	left := map[binlog.TableName]bool{}
+	left := map[catalog.TableName]bool{}
 	for _, c := range claims {
 		if w.failingMarks.Has(c.table.name) {
 			left[c.table.name] = true
 			w.SetAside(c)
 		}
 	}
-	w.failingMarks.Keep(func(name binlog.TableName) bool { return left[name] })
+	w.failingMarks.Keep(func(name catalog.TableName) bool { return left[name] })
 }

@@ -13,8 +13,8 @@ import (
 
 	"github.com/go-sql-driver/mysql"
 
-	"outbox-relay/binlog"
 	"outbox-relay/internal/cleanup/afterpublish"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/primary"
 	"outbox-relay/internal/table/outbox"
@@ -44,7 +44,7 @@ type fixture struct {
 func newFixture(t *testing.T, m *sandbox.MySQL, columns string) *fixture {
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	t.Cleanup(cancel)
-	name := binlog.TableName{Schema: m.NewDatabase(t), Name: "outbox"}
+	name := catalog.TableName{Schema: m.NewDatabase(t), Name: "outbox"}
 	f := &fixture{T: t, ctx: ctx, db: m.DB(t, name.Schema)}
 	f.exec("CREATE TABLE outbox (" + columns + ")")
 	root, err := mysql.ParseDSN(m.RootDSN(""))
@@ -58,7 +58,7 @@ func newFixture(t *testing.T, m *sandbox.MySQL, columns string) *fixture {
 		Primary:  primary.Finder{Login: mysqlconn.Login{User: root.User, Password: password}, Addresses: []string{m.Addr()}},
 		Routes:   router.Options{Rules: f.settings.Rules},
 		Marking:  outbox.Rules{{Table: name, Policy: outbox.Policy{Action: outbox.Mark}}},
-		Settings: func(binlog.TableName, bool) Settings { return f.settings },
+		Settings: func(catalog.TableName, bool) Settings { return f.settings },
 		Interval: 10 * time.Millisecond, Lease: time.Hour, RowLimit: 16 << 20, Memory: 1 << 20,
 		Marked: afterpublish.NewMetrics(nil), Logger: slog.New(slog.NewTextHandler(t.Output(), nil)),
 	}

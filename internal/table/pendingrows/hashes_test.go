@@ -3,8 +3,8 @@ package pendingrows
 import (
 	"testing"
 
-	"outbox-relay/binlog"
 	"outbox-relay/internal/cleanup/afterpublish"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/testkit/pinned"
 	"outbox-relay/router"
@@ -12,7 +12,7 @@ import (
 )
 
 func layoutWithRules(rules ...router.Rule) *layout {
-	table := &afterpublish.Table{Table: &outbox.Table{Name: binlog.TableName{Schema: "shop", Name: "订单"}}}
+	table := &afterpublish.Table{Table: &outbox.Table{Name: catalog.TableName{Schema: "shop", Name: "订单"}}}
 	return &layout{Table: table, settings: Settings{Ignores: true, Rules: rules}}
 }
 

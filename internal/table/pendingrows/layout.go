@@ -10,7 +10,6 @@ import (
 	"slices"
 	"strings"
 
-	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
 	"outbox-relay/internal/cleanup/afterpublish"
 	"outbox-relay/internal/mysql/catalog"
@@ -51,7 +50,7 @@ var errAltered = errors.New("the table was altered")
 
 // describe reads the layout of a table. It also succeeds for a table that cannot be polled, whose backlog binlog mode
 // may still measure; see checkPollable.
-func (o *Options) describe(ctx context.Context, c *conn, name binlog.TableName) (_ *layout, err error) {
+func (o *Options) describe(ctx context.Context, c *conn, name catalog.TableName) (_ *layout, err error) {
 	l := &layout{settings: o.Settings(name, c.FoldCase)}
 	// The definition is read first, so that checkUnaltered notices a migration between the following statements.
 	if l.definition, err = definition(ctx, c, name); err != nil {
@@ -90,7 +89,7 @@ func (o *Options) describe(ctx context.Context, c *conn, name binlog.TableName) 
 var autoIncrementOption = regexp.MustCompile(` AUTO_INCREMENT=\d+`)
 
 // definition returns a text that changes whenever the table is altered.
-func definition(ctx context.Context, c *conn, name binlog.TableName) (string, error) {
+func definition(ctx context.Context, c *conn, name catalog.TableName) (string, error) {
 	rows, err := c.Rows(ctx, statementTimeout, "SHOW CREATE TABLE "+sqlname.QuoteTable(name))
 	if mysqlconn.TableDenied(err) { // for a view, the server asks for SHOW VIEW, but granting that would not help
 		err = cmp.Or(catalog.RejectView(ctx, c.Conn, statementTimeout, name), err)

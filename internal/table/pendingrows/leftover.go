@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/checks"
@@ -59,7 +59,7 @@ func (o *Options) leftovers(ctx context.Context, c *conn, l *layout, age time.Du
 // FindPassed returns the tables with a pending row that the relay has passed over: their first pending row is still the
 // same after a pause, in which the relay could have marked it. Unlike Backlog, it needs neither an index nor a time
 // column, so it may read whole tables.
-func FindPassed(ctx context.Context, o Options, pause time.Duration) (tables []binlog.TableName, _ error) {
+func FindPassed(ctx context.Context, o Options, pause time.Duration) (tables []catalog.TableName, _ error) {
 	o.SkipsSent = true
 	before, err := o.firstPendingRows(ctx)
 	if err != nil || len(before) == 0 {
@@ -75,7 +75,7 @@ func FindPassed(ctx context.Context, o Options, pause time.Duration) (tables []b
 			tables = append(tables, table)
 		}
 	}
-	slices.SortFunc(tables, func(a, b binlog.TableName) int { return cmp.Compare(a.String(), b.String()) })
+	slices.SortFunc(tables, func(a, b catalog.TableName) int { return cmp.Compare(a.String(), b.String()) })
 	return tables, err
 }
 
@@ -117,8 +117,8 @@ func FindPending(ctx context.Context, o Options) (found map[string]time.Time, un
 
 // firstPendingRows returns the first pending row of each table that has one. It leaves out the tables whose published
 // rows are meant to stay pending for a time.
-func (o *Options) firstPendingRows(ctx context.Context) (map[binlog.TableName]rowscan.RowID, error) {
-	first := map[binlog.TableName]rowscan.RowID{}
+func (o *Options) firstPendingRows(ctx context.Context) (map[catalog.TableName]rowscan.RowID, error) {
+	first := map[catalog.TableName]rowscan.RowID{}
 	err := o.eachLayout(ctx, func(c *conn, l *layout) error {
 		if !l.Policy.Prompt() {
 			return nil

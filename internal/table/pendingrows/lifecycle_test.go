@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/problem/checks"
 	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/testkit/sandbox"
@@ -286,7 +287,7 @@ func TestPaddedAndOddKeysArePolled(t *testing.T) {
 
 func TestUnreadableRowIsNotCaughtUp(t *testing.T) {
 	t.Parallel()
-	s := scanner{table: newTable(binlog.TableName{})}
+	s := scanner{table: newTable(catalog.TableName{})}
 	s.queueOrHoldBack(&scannedRow{id: "7", availability: due, key: unknownKey})
 	s.table.startQueue(s.scanResult, time.Second)
 	if s.table.finishQueue(); s.table.caughtUp {
@@ -316,7 +317,7 @@ func TestSecondPollerDoesNotSplitATable(t *testing.T) {
 				if s.Rules[0].Topic = topic; s.Ignores {
 					s.Rules[0].When = map[string][]string{"k": {key}}
 				}
-				f.o.Settings = func(binlog.TableName, bool) Settings { return s }
+				f.o.Settings = func(catalog.TableName, bool) Settings { return s }
 			}
 			takes("t", c.firstTakes)
 			first, _ := f.start()

@@ -7,9 +7,9 @@ import (
 	"strings"
 	"time"
 
-	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
 	"outbox-relay/internal/cleanup/afterpublish"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/primary"
 	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/table/trouble"
@@ -25,7 +25,7 @@ type Options struct {
 	Primary  primary.Finder
 	Routes   router.Options
 	Marking  outbox.Rules
-	Settings func(table binlog.TableName, foldCase bool) Settings
+	Settings func(table catalog.TableName, foldCase bool) Settings
 
 	Interval time.Duration // between polls of an idle table
 	Lease    time.Duration // how long a claim keeps other workers away from a row, unless it is renewed
@@ -41,7 +41,7 @@ type Options struct {
 	// Overdue supplies the backlog of a table with a delayed delete, where most pending rows are already delivered. It
 	// returns the number of rows that remain although their delay is over, and when the first of them was written. It may
 	// be nil.
-	Overdue func(binlog.TableName) (rows int64, oldest time.Time, known bool)
+	Overdue func(catalog.TableName) (rows int64, oldest time.Time, known bool)
 
 	Marked *afterpublish.Metrics
 	Logger *slog.Logger
@@ -58,7 +58,7 @@ func (o Options) ForDryRun() Options {
 	}
 
 	configured := o.Settings
-	o.Settings = func(table binlog.TableName, foldCase bool) Settings {
+	o.Settings = func(table catalog.TableName, foldCase bool) Settings {
 		s := configured(table, foldCase)
 		s.PassesOver = false // a read-only Poller returns no row twice
 		return s
@@ -82,18 +82,18 @@ type Settings struct {
 }
 
 // tables returns the tables that have an after_publish action, with their names spelled as in the binlog.
-func (o *Options) tables(ctx context.Context, c *conn) ([]binlog.TableName, error) {
+func (o *Options) tables(ctx context.Context, c *conn) ([]catalog.TableName, error) {
 	names, _, err := o.listTables(ctx, c)
 	return names, err
 }
 
 // listTables returns the same names as tables, and also every table that the account can see. visible is nil unless a
 // rule has a pattern.
-func (o *Options) listTables(ctx context.Context, c *conn) (names, visible []binlog.TableName, _ error) {
+func (o *Options) listTables(ctx context.Context, c *conn) (names, visible []catalog.TableName, _ error) {
 	rules := slices.Clone(o.Marking)
 	if c.FoldCase {
 		for i, r := range rules {
-			rules[i].Table = binlog.TableName{Schema: strings.ToLower(r.Table.Schema), Name: strings.ToLower(r.Table.Name)}
+			rules[i].Table = catalog.TableName{Schema: strings.ToLower(r.Table.Schema), Name: strings.ToLower(r.Table.Name)}
 		}
 	}
 
@@ -106,7 +106,7 @@ func (o *Options) listTables(ctx context.Context, c *conn) (names, visible []bin
 		return nil, nil, err
 	}
 	names = rules.Among(visible, c.FoldCase)
-	return slices.DeleteFunc(names, func(name binlog.TableName) bool {
+	return slices.DeleteFunc(names, func(name catalog.TableName) bool {
 		return ignoredByName(routes, &event.Table{Schema: name.Schema, Name: name.Name, FoldCase: c.FoldCase, HasNames: true})
 	}), visible, nil
 }

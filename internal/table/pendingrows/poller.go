@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/table/outbox"
@@ -209,14 +210,14 @@ func (p *Poller) refreshTables(ctx context.Context) error {
 		return err
 	}
 
-	known := map[binlog.TableName]*table{}
+	known := map[catalog.TableName]*table{}
 	for _, t := range p.tables {
 		known[t.name] = t
 	}
 	p.tables = nil
 	p.refreshedAt = time.Now()
 	p.tableCount.Store(int64(len(names)))
-	p.failingPolls.Keep(func(name binlog.TableName) bool { return slices.Contains(names, name) })
+	p.failingPolls.Keep(func(name catalog.TableName) bool { return slices.Contains(names, name) })
 	for _, name := range names {
 		if known[name] == nil {
 			known[name] = newTable(name)

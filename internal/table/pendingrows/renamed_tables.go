@@ -5,7 +5,6 @@ import (
 	"slices"
 	"time"
 
-	"outbox-relay/binlog"
 	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/support/backoff"
@@ -20,11 +19,11 @@ import (
 // Strays keeps track of the *strays*: the tables that a rename has left without a rule. Its methods must not block.
 type Strays interface {
 	// Renamed reports a rename, whether or not the new name has a rule.
-	Renamed(from, to binlog.TableName, foldCase bool)
+	Renamed(from, to catalog.TableName, foldCase bool)
 	// Among is given all tables that exist. It returns those that are strays, and forgets the strays that are gone.
-	Among(tables []binlog.TableName, foldCase bool) []binlog.TableName
+	Among(tables []catalog.TableName, foldCase bool) []catalog.TableName
 	// Pending is told whether a stray has unpublished rows.
-	Pending(table binlog.TableName, pending bool)
+	Pending(table catalog.TableName, pending bool)
 }
 
 const (
@@ -36,8 +35,8 @@ const (
 
 // strayWatch is the state of the search for strays. It belongs to the polling goroutine.
 type strayWatch struct {
-	visible  []binlog.TableName // the tables that the account could see at the last refresh; nil before the first
-	searches map[binlog.TableName]straySearch
+	visible  []catalog.TableName // the tables that the account could see at the last refresh; nil before the first
+	searches map[catalog.TableName]straySearch
 }
 
 // straySearch schedules the searches of one stray, which become rarer over time.
@@ -49,7 +48,7 @@ type straySearch struct {
 // reviewStrays reports the renames since its last call, and searches the strays for pending rows. It must be called
 // before p.tables is refreshed, while that list still has the tables that have disappeared. If the server refuses a
 // statement, that table is skipped, so that polling continues.
-func (p *Poller) reviewStrays(ctx context.Context, visible []binlog.TableName) error {
+func (p *Poller) reviewStrays(ctx context.Context, visible []catalog.TableName) error {
 	if p.hooks.Strays == nil || visible == nil {
 		return nil
 	}
@@ -59,7 +58,7 @@ func (p *Poller) reviewStrays(ctx context.Context, visible []binlog.TableName) e
 	p.strays.visible = visible
 
 	before, searched := p.strays.searches, 0
-	p.strays.searches = map[binlog.TableName]straySearch{}
+	p.strays.searches = map[catalog.TableName]straySearch{}
 	for _, name := range p.hooks.Strays.Among(visible, p.conn.FoldCase) {
 		s := before[name]
 		if began := time.Now(); searched < straysAtOnce && began.After(s.due) {
@@ -80,7 +79,7 @@ func (p *Poller) reviewStrays(ctx context.Context, visible []binlog.TableName) e
 }
 
 // findRenames matches the tables that have appeared with the polled tables that have disappeared.
-func (p *Poller) findRenames(ctx context.Context, visible []binlog.TableName) error {
+func (p *Poller) findRenames(ctx context.Context, visible []catalog.TableName) error {
 	exists := setOf(visible)
 	gone := slices.DeleteFunc(slices.Clone(p.tables), func(t *table) bool { return exists[t.name] || t.described == nil })
 	if len(gone) == 0 || p.strays.visible == nil {
@@ -118,8 +117,8 @@ func formerTable(gone []*table, now *catalog.Table) int {
 	return slices.IndexFunc(gone, fits)
 }
 
-func setOf(names []binlog.TableName) map[binlog.TableName]bool {
-	set := make(map[binlog.TableName]bool, len(names))
+func setOf(names []catalog.TableName) map[catalog.TableName]bool {
+	set := make(map[catalog.TableName]bool, len(names))
 	for _, name := range names {
 		set[name] = true
 	}
@@ -128,7 +127,7 @@ func setOf(names []binlog.TableName) map[binlog.TableName]bool {
 
 // hasPendingRows reports whether a stray has a pending row. A stray has no policy, so it is read with the policy of the
 // first pattern that fits its columns.
-func (p *Poller) hasPendingRows(ctx context.Context, name binlog.TableName) (bool, error) {
+func (p *Poller) hasPendingRows(ctx context.Context, name catalog.TableName) (bool, error) {
 	described, err := catalog.Find(ctx, p.conn.Conn, statementTimeout, name)
 	if described == nil {
 		return false, err

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/support/stable"
 	"outbox-relay/router"
 )
@@ -79,7 +79,7 @@ func WarnOfOtherLeader(ctx context.Context, o Options) (seen bool) {
 	return seen
 }
 
-func (r rival) warn(o *Options, table binlog.TableName) {
+func (r rival) warn(o *Options, table catalog.TableName) {
 	if detail, remedy := r.describe(); detail != "" {
 		o.Logger.Warn("a table has two pollers", "table", table.String(), "reason", detail+"; "+remedy)
 	}

@@ -9,7 +9,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"outbox-relay/binlog"
 	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/problem"
@@ -30,7 +29,7 @@ const (
 type table struct {
 	scanResult // the result of the last scan; each claim removes its rows from the queue
 
-	name             binlog.TableName
+	name             catalog.TableName
 	layout           *layout        // nil until the table has been described, and after a failed poll
 	described        *catalog.Table // the last known definition, kept to recognize a rename; may be nil
 	binding          *router.Binding
@@ -75,7 +74,7 @@ type table struct {
 	draining map[recordKey]bool // see writer.republish; guarded by writer.mu
 }
 
-func newTable(name binlog.TableName) *table {
+func newTable(name catalog.TableName) *table {
 	return &table{
 		name: name, claimed: map[rowscan.RowID]*Claim{}, contended: map[rowscan.RowID]bool{},
 		draining: map[recordKey]bool{}, batchSize: 16, caughtUpAt: time.Now(),

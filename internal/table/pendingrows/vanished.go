@@ -9,6 +9,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/router"
 )
 
@@ -27,7 +28,7 @@ const (
 type Vanished struct {
 	Rows int
 	// These fields describe the last such row.
-	Table     binlog.TableName
+	Table     catalog.TableName
 	At        time.Time // when the row was deleted
 	Committed bool      // the row was deleted by a later transaction than the one that inserted it
 }
@@ -119,7 +120,7 @@ func (s *VanishedSearch) recordDelete(row *binlog.Row, now commitPoint) {
 	soonAfter := now.micros-born.micros <= shortLife.Microseconds()
 	if s.AnyDelete || sameTransaction || soonAfter && s.Lasting(row.Table) {
 		s.Found = Vanished{
-			Rows: s.Found.Rows + 1, Table: binlog.TableName{Schema: row.Table.Schema, Name: row.Table.Name},
+			Rows: s.Found.Rows + 1, Table: catalog.TableName{Schema: row.Table.Schema, Name: row.Table.Name},
 			At: time.UnixMicro(now.micros), Committed: !sameTransaction,
 		}
 	}

@@ -6,6 +6,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/router"
 )
@@ -60,7 +61,7 @@ func testVanishedRows(f *fixture) {
 		}
 		reader, err := binlog.New(binlog.Options{
 			Name: "test", Login: login, Addresses: f.o.Primary.Addresses, Start: before.Executed, Deletes: true,
-			Tables: []binlog.TableName{f.o.Marking[0].Table},
+			Tables: []catalog.TableName{f.o.Marking[0].Table},
 			Memory: 1 << 20, RowLimit: 1 << 20, SpoolDir: f.TempDir(), SpoolLimit: 1 << 20,
 		})
 		f.must(err)

@@ -17,6 +17,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/problem/rowlist"
 	"outbox-relay/internal/table/outbox"
 	"outbox-relay/router"
@@ -39,7 +40,7 @@ func (o *Options) Silences(table router.TableName, foldCase bool) bool {
 	silent := false
 	for i := range o.Rules {
 		// Skip the rules that cannot match any row of the table. LeavesOut tests a list, so it gets a list of one rule.
-		if o.Rules[i:i+1].LeavesOut(binlog.TableName(table), foldCase) {
+		if o.Rules[i:i+1].LeavesOut(catalog.TableName(table), foldCase) {
 			continue
 		}
 		if !o.Silent[i] {
@@ -91,7 +92,7 @@ func (d *Detector) layoutOf(t *event.Table) *tableLayout {
 	name := router.TableName{Schema: t.Schema, Name: t.Name}
 	binding, err := d.routes.Bind(t)
 	if err == nil {
-		policy, _ := d.options.Rules.PolicyOf(binlog.TableName(name), t.FoldCase)
+		policy, _ := d.options.Rules.PolicyOf(catalog.TableName(name), t.FoldCase)
 		known = newTableLayout(t, binding, policy)
 		known.ignoresUpdates = d.options.Silences(name, t.FoldCase)
 	}

@@ -10,6 +10,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/problem/rowlist"
 	"outbox-relay/internal/table/outbox"
 	"outbox-relay/router"
@@ -85,7 +86,7 @@ func TestWhichDeletionsAreEarly(t *testing.T) {
 	} {
 		d, early := newDetector(t, nil), false
 		d.options.Rules = outbox.Rules{
-			{Table: binlog.TableName{Schema: "a", Name: "o"}, Policy: outbox.Policy{Action: c.action}},
+			{Table: catalog.TableName{Schema: "a", Name: "o"}, Policy: outbox.Policy{Action: c.action}},
 		}
 		d.OnEarlyDelete = func(string, time.Time) { early = true }
 		w, inserts := d.Watch().(*transactionWatch), c.inserted != nil

@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"strings"
 
-	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/sqlname"
 )
@@ -46,7 +46,7 @@ func explain(ctx context.Context, c *mysqlconn.Conn, statement string) (*access,
 
 // Examined estimates how many rows the server reads to find those that meet a condition, which may be empty. It returns
 // 0 if the server cannot tell.
-func Examined(ctx context.Context, c *mysqlconn.Conn, table binlog.TableName, condition string) (int64, error) {
+func Examined(ctx context.Context, c *mysqlconn.Conn, table catalog.TableName, condition string) (int64, error) {
 	a, err := explain(ctx, c, "SELECT 1 FROM "+sqlname.QuoteTable(table)+" WHERE ("+cmp.Or(condition, "TRUE")+"\n)")
 	if a == nil {
 		return 0, err

@@ -9,7 +9,6 @@ import (
 	"strings"
 	"time"
 
-	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
 	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
@@ -62,8 +61,8 @@ func (p *Plan) KeyNames() []string {
 }
 
 // Name returns the table's name.
-func (p *Plan) Name() binlog.TableName {
-	return binlog.TableName{Schema: p.table.Schema, Name: p.table.Name}
+func (p *Plan) Name() catalog.TableName {
+	return catalog.TableName{Schema: p.table.Schema, Name: p.table.Name}
 }
 
 // SameLayout reports whether two plans have the same columns and key.
@@ -142,7 +141,7 @@ func (p *Plan) indexOn(columns []string) string {
 
 // OpenPlan is like NewPlan, but returns the server's error for a table that is missing or denied. In a transaction it
 // first takes the table's metadata lock, so that the plan holds until the transaction ends.
-func OpenPlan(ctx context.Context, c *mysqlconn.Conn, table binlog.TableName, orderBy string) (*Plan, error) {
+func OpenPlan(ctx context.Context, c *mysqlconn.Conn, table catalog.TableName, orderBy string) (*Plan, error) {
 	if _, err := c.Rows(ctx, responseTimeout, "SELECT 1 FROM "+sqlname.QuoteTable(table)+" LIMIT 0"); err != nil {
 		return nil, err
 	}
@@ -154,7 +153,7 @@ func OpenPlan(ctx context.Context, c *mysqlconn.Conn, table binlog.TableName, or
 }
 
 // NewPlan looks up a table and returns its PlanOf, or nil if it does not exist.
-func NewPlan(ctx context.Context, c *mysqlconn.Conn, table binlog.TableName, orderBy string) (*Plan, error) {
+func NewPlan(ctx context.Context, c *mysqlconn.Conn, table catalog.TableName, orderBy string) (*Plan, error) {
 	described, err := catalog.Find(ctx, c, responseTimeout, table)
 	if described == nil {
 		return nil, err

@@ -13,6 +13,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/value"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/internal/table/rowscan"
@@ -80,7 +81,7 @@ func (f *fixture) fill(table string, rows int, values string) {
 
 func (f *fixture) scan(table, orderBy string, conditions ...string) *rowscan.Scan {
 	f.t.Helper()
-	plan, err := rowscan.OpenPlan(f.t.Context(), f.conn, binlog.TableName{Schema: f.schema, Name: table}, orderBy)
+	plan, err := rowscan.OpenPlan(f.t.Context(), f.conn, catalog.TableName{Schema: f.schema, Name: table}, orderBy)
 	sandbox.Require(f.t, err)
 	q := rowscan.Query{Conditions: conditions, Limit: 10_000, RowLimit: 1 << 20}
 	s := &rowscan.Scan{Plan: plan, Query: q, TempDir: f.t.TempDir()}

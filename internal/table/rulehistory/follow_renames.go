@@ -7,6 +7,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/router"
 )
@@ -66,7 +67,7 @@ func FollowRenames(
 		if unread = gtid.Minus(unread, oldest); !unread.IsEmpty() {
 			t.Passed, t.Unread = gtid.Minus(gtid.Minus(passed, t.Resume), oldest), unread
 			position.Subtract(t.Passed)
-			c.Columns = binlog.ColumnsForCatchUp(c.Columns, c.GTIDSet, binlog.TableName(to), t.Layout)
+			c.Columns = binlog.ColumnsForCatchUp(c.Columns, c.GTIDSet, catalog.TableName(to), t.Layout)
 		}
 
 		// The table has a rule again, so the fields that describe a waiting table are cleared.

@@ -7,6 +7,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/ddl"
 	"outbox-relay/router"
 )
@@ -138,7 +139,7 @@ func (r *Renames) Note(s binlog.SchemaChange, watched []string, resume *gtid.Set
 
 			t := TableRename{From: from, To: table, FoldCase: s.FoldCase, GTID: s.GTID.String(), Micros: s.CommitMicros}
 			if firstCoveringRule(watched, table, s.FoldCase) == "" { // the table now waits for a rule
-				t.Read, t.Resume, t.Layout = s.Read.Clone(), resume, s.Renamed[binlog.TableName(table)]
+				t.Read, t.Resume, t.Layout = s.Read.Clone(), resume, s.Renamed[catalog.TableName(table)]
 			}
 			changed = r.add(t) || changed
 		}
@@ -242,17 +243,17 @@ func (r Renames) NameNow(table router.TableName, micros int64) router.TableName 
 }
 
 // RenamedTo is like NameNow, but applies all recorded renames. If the table was not renamed, its name is returned.
-func (r Renames) RenamedTo(table binlog.TableName) binlog.TableName {
-	return binlog.TableName(r.NameNow(router.TableName(table), 0))
+func (r Renames) RenamedTo(table catalog.TableName) catalog.TableName {
+	return catalog.TableName(r.NameNow(router.TableName(table), 0))
 }
 
 // FormerNames returns the old names of the tables whose rules have followed a rename. The older part of the binlog has
 // the rows of these tables under the old names.
-func (r Renames) FormerNames() (names []binlog.TableName) {
+func (r Renames) FormerNames() (names []catalog.TableName) {
 	for _, t := range r.Tables {
 		// As in NameNow, only real renames count.
 		if t.Followed && !t.Replaced && !t.LeftBehind() {
-			names = append(names, binlog.TableName(t.From))
+			names = append(names, catalog.TableName(t.From))
 		}
 	}
 	return names
@@ -263,7 +264,7 @@ func (r Renames) FormerNames() (names []binlog.TableName) {
 func (r Renames) CatchUps(finished bool) (all []binlog.CatchUp) {
 	for _, t := range r.Tables {
 		if t.Passed != nil && (finished || !t.CaughtUp) {
-			all = append(all, binlog.CatchUp{Table: binlog.TableName(t.To), Passed: t.Passed, Unread: t.Unread})
+			all = append(all, binlog.CatchUp{Table: catalog.TableName(t.To), Passed: t.Passed, Unread: t.Unread})
 		}
 	}
 	return all

@@ -22,6 +22,8 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/mysql/catalog"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/testkit/fakemysql"
 )
 
@@ -329,8 +331,9 @@ func (c *foreignCapture) read() (pass, error) {
 		}
 	}
 	r, err := binlog.New(binlog.Options{
-		Name: "bench-decode", Login: binlog.Login{User: account, Dial: source.Dial}, Addresses: []string{"memory:3306"},
-		Tables: []binlog.TableName{{Schema: database, Name: "outbox_events"}}, Start: new(gtid.Set), Memory: 2 << 20, RowLimit: 16 << 20, BeforeWait: begin,
+		Name: "bench-decode", Login: mysqlconn.Login{User: account, Dial: source.Dial}, Addresses: []string{"memory:3306"},
+		Tables: []catalog.TableName{{Schema: database, Name: "outbox_events"}}, Start: new(gtid.Set), Memory: 2 << 20,
+		RowLimit: 16 << 20, BeforeWait: begin,
 	})
 	if err != nil {
 		return pass{}, err

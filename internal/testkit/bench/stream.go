@@ -19,6 +19,8 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/mysql/catalog"
+	"outbox-relay/internal/mysql/mysqlconn"
 )
 
 // readCommand is the child of skip: it reads the binlog behind a GTID set until so many transactions were seen, in one of three ways.
@@ -73,8 +75,9 @@ func readCommand(ctx context.Context, args []string, out io.Writer) error {
 func readTransactions(ctx context.Context, address string, set *gtid.Set, transactions int, dir string) (time.Duration, error) {
 	password := func(context.Context) (string, error) { return account, nil }
 	r, err := binlog.New(binlog.Options{
-		Name: "bench-read", Login: binlog.Login{User: account, Password: password, Program: "bench"}, Addresses: []string{address},
-		Tables: []binlog.TableName{{Schema: database, Name: "outbox_events"}}, Start: set,
+		Name: "bench-read", Login: mysqlconn.Login{User: account, Password: password, Program: "bench"},
+		Addresses: []string{address},
+		Tables:    []catalog.TableName{{Schema: database, Name: "outbox_events"}}, Start: set,
 		Memory: 2 << 20, RowLimit: 16 << 20, SpoolDir: dir, SpoolLimit: 1 << 30,
 	})
 	if err != nil {

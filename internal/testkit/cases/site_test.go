@@ -25,6 +25,8 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/mysql/catalog"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/router"
 )
@@ -309,14 +311,14 @@ func (s *site) restart() {
 	if s.router, err = router.New(router.Options{Rules: rules}); err != nil {
 		s.Fatal(err)
 	}
-	var tables []binlog.TableName
+	var tables []catalog.TableName
 	for _, t := range s.router.Tables() {
-		tables = append(tables, binlog.TableName{Schema: t.Schema, Name: t.Name})
+		tables = append(tables, catalog.TableName{Schema: t.Schema, Name: t.Name})
 	}
 	s.registry, s.log = prometheus.NewRegistry(), &sandbox.Buffer{}
 	o := binlog.Options{
 		Name: s.name, Addresses: []string{s.mysql.Addr()}, Tables: tables, Start: s.position, Columns: s.columns, Heartbeat: time.Second,
-		Login:  binlog.Login{User: "relay", Password: func(context.Context) (string, error) { return "relay", nil }},
+		Login:  mysqlconn.Login{User: "relay", Password: func(context.Context) (string, error) { return "relay", nil }},
 		Memory: 1 << 20, RowLimit: 16 << 20, SpoolDir: s.TempDir(), SpoolLimit: 1 << 30, Registerer: s.registry,
 		Logger: slog.New(slog.NewTextHandler(s.log, &slog.HandlerOptions{Level: slog.LevelWarn})),
 	}

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/catalog"
 )
 
 // insertRow returns an INSERT whose record is "key 1".
@@ -66,7 +67,7 @@ func TestAllowedStatementTargetsHideNoOutboxRow(t *testing.T) {
 			"CREATE TRIGGER {db2}.emit AFTER INSERT ON {db2}.x FOR EACH ROW "+hidden,
 			"GRANT TRIGGER ON {db}.stats TO relay")
 		s.begin(nil, func(o *binlog.Options) {
-			o.AllowStatementWrites = []binlog.TableName{
+			o.AllowStatementWrites = []catalog.TableName{
 				{Schema: s.db, Name: "stats%"}, {Schema: s.db, Name: "o"}, {Schema: s.db2, Name: "x"},
 			}
 		})

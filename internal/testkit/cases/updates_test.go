@@ -9,6 +9,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/problem/rowlist"
 	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/table/rowdiff"
@@ -60,7 +61,7 @@ var updateCases = []struct{ name, sql, want string }{
 // watchUpdates starts a relay on a marked table. The result returns the findings since its last call.
 func (s *site) watchUpdates() func() []rowlist.Entry {
 	var found []rowlist.Entry
-	rules := outbox.Rules{{Table: binlog.TableName{Schema: s.db, Name: "o"}, Policy: outbox.Policy{Action: outbox.Mark}}}
+	rules := outbox.Rules{{Table: catalog.TableName{Schema: s.db, Name: "o"}, Policy: outbox.Policy{Action: outbox.Mark}}}
 	s.begin(nil, func(o *binlog.Options) {
 		report := func(_ gtid.GTID, more []rowlist.Entry) { found = append(found, more...) }
 		o.WatchUpdates = rowdiff.New(rowdiff.Options{Rules: rules}, s.router, report).Watch

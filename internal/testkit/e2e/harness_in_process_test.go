@@ -14,6 +14,9 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/checkpoint/filestore"
+	"outbox-relay/internal/mysql/catalog"
+	"outbox-relay/internal/mysql/lease"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/relay"
@@ -65,7 +68,9 @@ func (p *inprocess) start(t *testing.T) *running {
 		t.Fatal(err)
 	}
 	log := slog.New(slog.NewTextHandler(t.Output(), nil))
-	login := binlog.Login{User: "relay", Password: func(context.Context) (string, error) { return "relay", nil }, Program: "e2e", TLS: nil}
+	login := mysqlconn.Login{
+		User: "relay", Password: func(context.Context) (string, error) { return "relay", nil }, Program: "e2e", TLS: nil,
+	}
 	openStore := p.openStore
 	if openStore == nil {
 		openStore = func() (checkpoint.Store, error) {
@@ -79,12 +84,14 @@ func (p *inprocess) start(t *testing.T) *running {
 	spool := t.TempDir()
 	r, err := relay.New(relay.Options{
 		Name: p.site.Name, Instance: "in process", Tables: tables, Router: routes, OpenStore: openStore,
-		Lease:         relay.NewMySQLLease(relay.LeaseOptions{Login: login, Addresses: []string{p.source}, Name: p.site.Name, Logger: log}),
+		Lease:         lease.New(lease.Options{Login: login, Addresses: []string{p.source}, Name: p.site.Name, Logger: log}),
 		FirstPosition: func(context.Context) (*gtid.Set, error) { return first, nil },
 		OpenSource: func(start *gtid.Set, hooks relay.SourceHooks, reg prometheus.Registerer) (relay.Source, error) {
 			return binlog.New(binlog.Options{
 				Name: p.site.Name, Login: login, Addresses: []string{p.source}, Start: start, Heartbeat: time.Second, Memory: 1 << 20, RowLimit: 1 << 20,
-				Tables:   []binlog.TableName{{Schema: p.site.Database(), Name: "orders_outbox"}, {Schema: p.site.Database(), Name: "shipments_outbox"}},
+				Tables: []catalog.TableName{
+					{Schema: p.site.Database(), Name: "orders_outbox"}, {Schema: p.site.Database(), Name: "shipments_outbox"},
+				},
 				SpoolDir: spool, SpoolLimit: 1 << 30, Columns: hooks.Columns, Place: hooks.Place, BeforeWait: hooks.BeforeWait, Allowed: hooks.Allowed, Logger: log, Registerer: reg,
 			})
 		},

@@ -10,9 +10,9 @@ import (
 	"strings"
 	"testing"
 
-	"outbox-relay/binlog"
 	"outbox-relay/config"
 	"outbox-relay/internal/app/operate"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/testkit/sandbox"
 )
@@ -137,7 +137,7 @@ func TestInitPreviewsTheNewestRow(t *testing.T) {
 	}})
 	sandbox.Require(t, err)
 	var preview strings.Builder
-	_, err = operate.Propose(testContext(t), base, []binlog.TableName{{Schema: s.Database(), Name: "o"}}, &preview,
+	_, err = operate.Propose(testContext(t), base, []catalog.TableName{{Schema: s.Database(), Name: "o"}}, &preview,
 		operate.OldSender{Progress: new(outboxread.Progress)}, false)
 	sandbox.Require(t, err)
 	want := "#   topic: t\n#   key: 7\n#   value: a\\nb" + strings.Repeat("c", 77) + "...\n#   header id: 2\n" +

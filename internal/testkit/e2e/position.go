@@ -5,6 +5,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/mysql/mysqlconn"
 )
 
 // Executed returns the position of the end of the server's binlog. It is empty if the binlog is off.
@@ -20,7 +21,7 @@ func (s *Site) Executed(ctx context.Context) (*gtid.Set, error) {
 		}
 		return gtid.ParseSet(set)
 	}
-	server, err := binlog.Inspect(ctx, binlog.Login{Address: m.Addr(), User: "root", FilePositions: true})
+	server, err := binlog.Inspect(ctx, mysqlconn.Login{Address: m.Addr(), User: "root", FilePositions: true})
 	if err != nil {
 		return nil, err
 	}

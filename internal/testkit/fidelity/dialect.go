@@ -8,6 +8,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/testkit/sandbox"
 )
 
@@ -82,9 +83,9 @@ func mariaDBColumn(p *palette, r *rand.Rand) *column {
 	}}
 }
 
-func login(m *sandbox.MySQL) binlog.Login {
+func login(m *sandbox.MySQL) mysqlconn.Login {
 	password := func(context.Context) (string, error) { return "relay", nil }
-	return binlog.Login{Address: m.Addr(), User: "relay", Password: password, FilePositions: m.NoGTIDs()}
+	return mysqlconn.Login{Address: m.Addr(), User: "relay", Password: password, FilePositions: m.NoGTIDs()}
 }
 
 // position returns the end of the server's binlog.

@@ -13,6 +13,8 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/value"
+	"outbox-relay/internal/mysql/catalog"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/testkit/sandbox"
 )
 
@@ -105,8 +107,9 @@ func documentTable(ctx context.Context, m *sandbox.MySQL, c *connection, o optio
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(spool)) }()
 	reader, err := binlog.New(binlog.Options{
-		Name: "fidelity", Addresses: []string{m.Addr()}, Tables: []binlog.TableName{{Schema: "fidelity_json", Name: table}}, Start: from, Heartbeat: time.Second,
-		Login:  binlog.Login{User: "relay", Password: func(context.Context) (string, error) { return "relay", nil }},
+		Name: "fidelity", Addresses: []string{m.Addr()}, Tables: []catalog.TableName{{Schema: "fidelity_json", Name: table}},
+		Start: from, Heartbeat: time.Second,
+		Login:  mysqlconn.Login{User: "relay", Password: func(context.Context) (string, error) { return "relay", nil }},
 		Memory: 64 << 10, RowLimit: 64 << 20, SpoolDir: spool, SpoolLimit: 1 << 30,
 	})
 	if err != nil {

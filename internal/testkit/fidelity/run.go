@@ -11,6 +11,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/internal/testkit/sandbox"
 )
@@ -124,9 +125,9 @@ func (j *judge) readAll(ctx context.Context, m *sandbox.MySQL, database string, 
 		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(spool)) }()
-	tables := []binlog.TableName{{Schema: database, Name: "done"}}
+	tables := []catalog.TableName{{Schema: database, Name: "done"}}
 	for name := range j.rows {
-		tables = append(tables, binlog.TableName{Schema: database, Name: name})
+		tables = append(tables, catalog.TableName{Schema: database, Name: name})
 	}
 	reader, err := binlog.New(binlog.Options{
 		Name: "fidelity", Addresses: []string{m.Addr()}, Tables: tables, Start: from, Heartbeat: time.Second,

@@ -16,6 +16,7 @@ import (
 	"outbox-relay/binlog/jsonb"
 	"outbox-relay/binlog/value"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/snapshot"
@@ -62,7 +63,9 @@ func selected(ctx context.Context, m *sandbox.MySQL, c *connection, database str
 		return err
 	}
 	for _, name := range tables {
-		got, skipped, err := selectedRows(ctx, m, binlog.TableName{Schema: database, Name: "copy_" + name}, from, 1+len(name)*37%50)
+		got, skipped, err := selectedRows(ctx, m, catalog.TableName{
+			Schema: database, Name: "copy_" + name,
+		}, from, 1+len(name)*37%50)
 		if err != nil {
 			return fmt.Errorf("selecting the rows of %s: %w", name, err)
 		}
@@ -146,10 +149,10 @@ func loggedRows(ctx context.Context, m *sandbox.MySQL, database string, tables [
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(spool)) }()
-	watched := []binlog.TableName{{Schema: database, Name: "done"}}
+	watched := []catalog.TableName{{Schema: database, Name: "done"}}
 	bags := map[string]rowBag{}
 	for _, t := range tables {
-		watched = append(watched, binlog.TableName{Schema: database, Name: "copy_" + t})
+		watched = append(watched, catalog.TableName{Schema: database, Name: "copy_" + t})
 		bags["copy_"+t] = rowBag{}
 	}
 	reader, err := binlog.New(binlog.Options{
@@ -188,7 +191,9 @@ func loggedRows(ctx context.Context, m *sandbox.MySQL, database string, tables [
 }
 
 // selectedRows reads a table in chunks of a size, beginning again behind the stored progress now and then.
-func selectedRows(ctx context.Context, m *sandbox.MySQL, name binlog.TableName, at *gtid.Set, chunk int) (bag rowBag, keyless bool, err error) {
+func selectedRows(
+	ctx context.Context, m *sandbox.MySQL, name catalog.TableName, at *gtid.Set, chunk int,
+) (bag rowBag, keyless bool, err error) {
 	bag = rowBag{}
 	progress := checkpoint.NewSnapshot([]string{name.String()}, time.Now())
 	open := func() (*snapshot.Reader, error) {

@@ -18,6 +18,8 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/kafka/stall"
+	"outbox-relay/internal/mysql/lease"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/relay"
@@ -42,7 +44,7 @@ var Began = time.Date(2027, time.January, 3, 0, 39, 10, 0, time.UTC)
 // fields from [Began] on.
 type Trouble struct {
 	Options relay.Options
-	Lease   relay.LeaseState
+	Lease   lease.State
 	Stored  *checkpoint.Checkpoint
 	LoadErr error
 
@@ -134,10 +136,10 @@ func newFakes(t *testing.T) *fakes {
 	must(t, err)
 
 	f := &fakes{healthy: binlog.Status{
-		Connected: true, Address: Address, Login: binlog.Login{Address: Address}, ServerUUID: Server().UUID,
+		Connected: true, Address: Address, Login: mysqlconn.Login{Address: Address}, ServerUUID: Server().UUID,
 		Since: time.Now(),
 	}}
-	f.Source, f.Lease, f.Lasts = f.healthy, relay.LeaseState{Held: true, Term: 1}, 34*time.Second
+	f.Source, f.Lease, f.Lasts = f.healthy, lease.State{Held: true, Term: 1}, 34*time.Second
 	f.Stored = &checkpoint.Checkpoint{
 		Name: "orders", GTIDSet: Transactions(1, 5000), Tables: []string{Table}, Time: time.Now(), FencingToken: 1,
 		SourceUUID: UUID, BinlogFile: "binlog.000042", BinlogPosition: 81_920,
@@ -145,7 +147,7 @@ func newFakes(t *testing.T) *fakes {
 	f.Options = relay.Options{
 		Name: "orders", Instance: "relay-0", Tables: []string{Table}, Router: routes, SinkType: "kafka", SharedStore: true,
 		SaveInterval: time.Second, Heartbeat: 5 * time.Second, DrainTimeout: time.Second, MaxInFlight: 100,
-		Lease: lease{f}, DeadLetters: extraProblems{f},
+		Lease: fakeLease{f}, DeadLetters: extraProblems{f},
 
 		OpenStore:     func() (checkpoint.Store, error) { return store{f}, nil },
 		FirstPosition: func(context.Context) (*gtid.Set, error) { return new(gtid.Set), nil },
@@ -155,22 +157,22 @@ func newFakes(t *testing.T) *fakes {
 		OpenSink: func(hooks relay.SinkHooks, _ prometheus.Registerer) (relay.Sink, error) {
 			return sink{f: f, hooks: hooks}, nil
 		},
-		Distance: func(context.Context, binlog.Login, binlog.Place) (binlog.Kept, error) {
+		Distance: func(context.Context, mysqlconn.Login, binlog.Place) (binlog.Kept, error) {
 			return binlog.Kept{Retention: 30 * 24 * time.Hour, Before: 5 << 30}, nil
 		},
 	}
 	return f
 }
 
-type lease struct{ f *fakes }
+type fakeLease struct{ f *fakes }
 
-func (lease) Run(ctx context.Context) error {
+func (fakeLease) Run(ctx context.Context) error {
 	<-ctx.Done()
 	return nil
 }
 
-func (l lease) State() relay.LeaseState { return l.f.Lease }
-func (lease) Changed() <-chan struct{}  { return nil }
+func (l fakeLease) State() lease.State     { return l.f.Lease }
+func (fakeLease) Changed() <-chan struct{} { return nil }
 
 type store struct{ f *fakes }
 

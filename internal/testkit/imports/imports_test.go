@@ -55,7 +55,7 @@ var rules = []rule{
 	{name: "checkpoint/*", imports: []string{"binlog/gtid", "checkpoint"}},
 	{name: "snapshot", imports: []string{
 		"binlog", "binlog/*", "checkpoint", "internal/table/rowscan",
-		"internal/mysql/mysqlconn", "internal/mysql/mysqlsession",
+		"internal/mysql/mysqlconn", "internal/mysql/mysqlsession", "internal/mysql/catalog",
 	}},
 	{name: "relay", imports: []string{
 		"binlog", "binlog/*", "router", "checkpoint", "snapshot",
@@ -63,14 +63,13 @@ var rules = []rule{
 		"internal/mysql/mysqlsession", "internal/kafka/hold", "internal/kafka/stall", "internal/support/spool",
 		"internal/mysql/lease", "internal/resume", "internal/wiring", "internal/poisonrows",
 		"internal/table/rulehistory", "internal/table/rowdiff", "internal/mysql/ddl", "internal/problem/stored",
-		"internal/table/gaps",
+		"internal/table/gaps", "internal/mysql/catalog", "internal/mysql/mysqlconn",
 	}},
 	{name: "relay/kafka", imports: []string{
 		"router", "relay/kafka/produce", "internal/kafka/conn", "internal/kafka/txn", "internal/kafka/kafkaread",
 		"internal/kafka/stall", "internal/kafka/permission", "internal/kafka/newtopic",
 	}},
 	{name: "relay/kafka/produce"},
-	{name: "relay/kafka/*", imports: []string{"internal/kafka/conn", "internal/kafka/txn"}},
 	{name: "relay/kafkasink", imports: []string{
 		"router", "relay", "relay/kafka", "checkpoint", "checkpoint/kafkastore", "internal/kafka/conn",
 		"internal/kafka/txn", "internal/kafka/stall", "internal/kafka/kafkaread",
@@ -79,7 +78,7 @@ var rules = []rule{
 	{name: "relay/fleet", imports: []string{"relay"}},
 	{name: "relay/httpd", imports: []string{"relay", "internal/report", "internal/poisonrows"}},
 	{name: "internal/problem/stored", imports: []string{
-		"binlog", "checkpoint", "internal/table/rulehistory",
+		"binlog", "checkpoint", "internal/table/rulehistory", "internal/mysql/catalog",
 	}, pure: true},
 	{name: "internal/report", imports: []string{"relay", "router"}},
 	{name: "relay/preflight", imports: []string{
@@ -104,7 +103,7 @@ var rules = []rule{
 		"relay/httpd", "relay/preflight", "internal/app", "internal/repair/redrive", "internal/readback/outboxread",
 		"internal/repair/replay", "internal/readback/verify", "internal/report",
 		"internal/adopt/watch", "internal/repair/fix", "internal/problem/stored", "internal/app/*",
-		"internal/deadletter", "internal/poisonrows", "internal/mysql/mysqlconn",
+		"internal/deadletter", "internal/poisonrows", "internal/mysql/mysqlconn", "internal/mysql/catalog",
 	}},
 	{name: "internal/app/authtoken", imports: []string{
 		"config", "internal/kafka/conn", "internal/mysql/mysqlsession",
@@ -122,7 +121,7 @@ var rules = []rule{
 	{name: "internal/poisonrows", imports: []string{"binlog", "binlog/gtid", "router"}, pure: true},
 	{name: "internal/poisonrows/poisonread", imports: []string{
 		"binlog", "binlog/*", "router", "checkpoint", "internal/poisonrows", "internal/mysql/mysqlconn",
-		"internal/readback/outboxread", "internal/readback/verify", "internal/kafka/republish",
+		"internal/readback/outboxread", "internal/readback/verify", "internal/kafka/republish", "internal/mysql/catalog",
 	}},
 	{name: "internal/resume", imports: []string{"binlog", "binlog/gtid", "checkpoint"}, pure: true},
 	{name: "internal/cleanup", imports: []string{"router", "internal/table/outbox"}, pure: true},
@@ -145,10 +144,10 @@ var rules = []rule{
 	}},
 	{name: "internal/table/gaps", imports: []string{"binlog/gtid", "checkpoint", "router"}, pure: true},
 	{name: "internal/table/rulehistory", imports: []string{
-		"binlog", "binlog/*", "checkpoint", "router", "internal/mysql/ddl",
+		"binlog", "binlog/*", "checkpoint", "router", "internal/mysql/ddl", "internal/mysql/catalog",
 	}, pure: true},
 	{name: "internal/table/rowdiff", imports: []string{
-		"binlog", "binlog/*", "router", "internal/table/outbox",
+		"binlog", "binlog/*", "router", "internal/table/outbox", "internal/mysql/catalog",
 	}, pure: true},
 	{name: "internal/table/rowtopics", imports: []string{
 		"binlog/event", "router", "router/debezium", "internal/mysql/mysqlconn", "internal/mysql/catalog",
@@ -173,7 +172,7 @@ var rules = []rule{
 		"binlog", "binlog/*", "router", "checkpoint", "relay/kafka", "internal/support/extsort", "internal/kafka/kafkaread",
 		"internal/readback/outboxread", "internal/deadletter", "internal/kafka/republish",
 		"internal/mysql/jsonpath", "internal/cleanup/afterpublish", "internal/table/rulehistory",
-		"internal/readback/prefilter", "internal/table/outbox", "snapshot",
+		"internal/readback/prefilter", "internal/table/outbox", "snapshot", "internal/mysql/catalog",
 	}},
 	{name: "internal/repair/fix", imports: []string{
 		"binlog/gtid", "router", "checkpoint", "config", "relay", "internal/report", "internal/readback/outboxread",
@@ -188,6 +187,7 @@ var rules = []rule{
 	}},
 	{name: "internal/cleanup/sweep", imports: []string{
 		"binlog", "router", "internal/readback/outboxread", "internal/readback/verify", "internal/cleanup/afterpublish",
+		"internal/mysql/catalog",
 	}},
 	{name: "internal/adopt/watch", imports: []string{
 		"binlog", "binlog/*", "internal/support/extsort", "internal/readback/outboxread", "internal/kafka/kafkaread",
