@@ -16,8 +16,8 @@ import (
 	"outbox-relay/internal/problem/rowlist"
 )
 
-// Version is the newest version of the encoding. A new field or meaning needs a new version, because an older relay
-// must refuse what it would drop. Marshal writes the oldest version that can hold the checkpoint.
+// Version is the version that Marshal writes. Unmarshal also reads every earlier one. The previous release refuses a
+// higher version, so raising it prevents a rollback and a rolling upgrade. New state goes into the envelope instead.
 const Version = 8
 
 // format distinguishes a checkpoint from other JSON.
@@ -30,7 +30,7 @@ type envelope struct {
 	Version  int             `json:"version"`
 	Checksum string          `json:"checksum"`
 	Content  json.RawMessage `json:"checkpoint"`
-	// The rest is outside Content, where older relays ignore it, so it needs no version.
+	// The rest is outside Content, where a release ignores the keys that it does not know, so it needs no version.
 	KafkaCluster string       `json:"kafka_cluster,omitempty"`
 	Origin       string       `json:"origin,omitempty"`
 	Retired      []string     `json:"retired_tables,omitempty"`
@@ -113,7 +113,7 @@ func Marshal(c *Checkpoint) ([]byte, error) {
 	}
 
 	out, err := json.MarshalIndent(envelope{
-		Format: format, Version: c.version(), Checksum: checksum(compact), Content: compact,
+		Format: format, Version: Version, Checksum: checksum(compact), Content: compact,
 		KafkaCluster: c.KafkaCluster, Origin: c.Origin, Retired: c.Retired, RuleHistory: c.RuleHistory,
 		LossRows: c.Losses.RowsByID(),
 		Updated:  c.Updated, Skipped: c.Skipped,
@@ -124,39 +124,6 @@ func Marshal(c *Checkpoint) ([]byte, error) {
 		return nil, invalid(err.Error())
 	}
 	return append(out, '\n'), nil
-}
-
-// version returns the oldest format version that can hold c.
-func (c *Checkpoint) version() int {
-	switch {
-	case c.Stalled != nil, len(c.TopicSkips) > 0, len(c.Audit) > 0, len(c.Losses) > 0:
-		return 8
-	case c.GTIDSet.Kind() != gtid.KindMySQL, c.Polling, len(c.Marking) > 0:
-		return 7
-	case len(c.Skips) > 0, len(c.Servers) > 0, hasSharedLayouts(c.Columns):
-		return 6
-	case c.Last != nil:
-		return 5
-	case c.Snapshot != nil:
-		return 4
-	case !c.Paused.IsZero():
-		return 3
-	case len(c.Begun) > 0:
-		return 2
-	}
-	return 1
-}
-
-// hasSharedLayouts reports whether the remembered columns are in the compact form, an object with these keys.
-// Older relays read only the other form, an array.
-func hasSharedLayouts(columns json.RawMessage) bool {
-	var compact struct {
-		Since   json.RawMessage `json:"since"`
-		Layouts json.RawMessage `json:"layouts"`
-		Tables  json.RawMessage `json:"tables"`
-	}
-	return bytes.HasPrefix(bytes.TrimSpace(columns), []byte("{")) &&
-		json.Unmarshal(columns, &compact) == nil && len(compact.Since)+len(compact.Layouts)+len(compact.Tables) > 0
 }
 
 // validate checks the contract of the fields.

@@ -76,7 +76,7 @@ var decodedColumns = cmp.Transformer("json", func(m json.RawMessage) any {
 func TestEncodingIsReadableAndSurvivesIndentation(t *testing.T) {
 	t.Parallel()
 	data := encode(t, example())
-	for _, want := range []string{`"name": "orders"`, `"gtid_set": "0a000000-`, `"version": 1`} {
+	for _, want := range []string{`"name": "orders"`, `"gtid_set": "0a000000-`, `"version": 8`} {
 		if !strings.Contains(string(data), want) {
 			t.Errorf("%s is not in\n%s", want, data)
 		}
@@ -115,9 +115,9 @@ func TestEncodingRefuses(t *testing.T) {
 		{"no content", `{"format":"outbox-relay checkpoint","version":1}`, checkpoint.ErrDamaged, "no content"},
 		{"text", "binlog.000001 154\n", checkpoint.ErrForeign, "it is not a JSON object"},
 		{"other JSON", `{"pos": 154}`, checkpoint.ErrForeign, "JSON, but not a checkpoint"},
-		{"newer", replace(`"version": 1`, `"version": 99`), checkpoint.ErrVersion,
+		{"newer", replace(`"version": 8`, `"version": 99`), checkpoint.ErrVersion,
 			"it has version 99, but this relay supports only versions up to "},
-		{"version zero", replace(`"version": 1`, `"version": 0`), checkpoint.ErrDamaged, "it has version 0"},
+		{"version zero", replace(`"version": 8`, `"version": 0`), checkpoint.ErrDamaged, "it has version 0"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
@@ -208,82 +208,31 @@ func TestReadsVersion1(t *testing.T) {
 	}
 }
 
-// An older relay would read the rows of a begun transaction again if it did not refuse the checkpoint.
-func TestBegunTransactionsNeedANewerVersion(t *testing.T) {
+func TestOptionalStateIsStoredOnlyWhileItExists(t *testing.T) {
 	t.Parallel()
-	c := example()
-	c.Begun = []checkpoint.Begun{{GTID: "0a000000-0000-0000-0000-000000000001:101", Rows: 7}}
-	if text := string(encode(t, c)); !strings.Contains(text, `"version": 2`) || !strings.Contains(text, `"rows": 7`) {
-		t.Errorf("got %s", text)
-	}
-	c.Begun = nil
-	if text := string(encode(t, c)); !strings.Contains(text, `"version": 1`) || strings.Contains(text, "begun") {
-		t.Errorf("without any: got %s", text)
-	}
-}
-
-// An older relay would go on publishing if it did not refuse the checkpoint.
-func TestAPauseNeedsANewerVersion(t *testing.T) {
-	t.Parallel()
-	c := example()
-	c.Paused = time.Date(2026, 5, 6, 7, 8, 9, 0, time.FixedZone("", 3600))
-	data := encode(t, c)
-	if !strings.Contains(string(data), `"version": 3`) || !strings.Contains(string(data), `"paused": "2026-05-06T06:08:09Z"`) {
-		t.Errorf("got %s", data)
-	}
-	if got, err := checkpoint.Unmarshal(data, "orders"); err != nil || !got.Paused.Equal(c.Paused) {
-		t.Errorf("got %+v, %v", got, err)
-	}
-	if text := string(encode(t, example())); !strings.Contains(text, `"version": 1`) || strings.Contains(text, "paused") {
-		t.Errorf("without one: got %s", text)
-	}
-}
-
-// An older relay would drop it, and the next start could not tell a server that was set back.
-func TestTheLastTransactionNeedsANewerVersion(t *testing.T) {
-	t.Parallel()
-	c := example()
-	c.Last = &checkpoint.Last{GTID: "0a000000-0000-0000-0000-000000000001:101", CommitMicros: 1_700_000_000_000_001}
-	data := encode(t, c)
-	if !strings.Contains(string(data), `"version": 5`) {
-		t.Errorf("got %s", data)
-	}
-	if got, err := checkpoint.Unmarshal(data, "orders"); err != nil || got.Last == nil || *got.Last != *c.Last {
-		t.Errorf("got %+v, %v", got, err)
-	}
-}
-
-func TestSkipsNeedVersion6(t *testing.T) {
-	t.Parallel()
-	c := example()
-	c.Skips = []checkpoint.Skip{{Position: "a:1#2", Table: "app.o", ID: []byte{0xff}, CommitMicros: 7, DeadLetter: true}}
-	data := encode(t, c)
-	if !strings.Contains(string(data), `"version": 6`) {
-		t.Errorf("got %s", data)
-	}
-	if got, err := checkpoint.Unmarshal(data, "orders"); err != nil || !cmp.Equal(got.Skips, c.Skips) {
-		t.Errorf("got %+v, %v", got, err)
-	}
-	c.Skips = c.Skips[:0]
-	if text := string(encode(t, c)); !strings.Contains(text, `"version": 1`) || strings.Contains(text, "skips") {
-		t.Errorf("after the skip has expired: got %s", text)
-	}
-}
-
-func TestOnlyNewReaderStateNeedsVersion6(t *testing.T) {
-	t.Parallel()
-	for _, row := range []struct{ columns, servers, version string }{
-		{`[{"table":"layouts"}]`, ``, "1"},
-		{` {"layouts":[]}`, ``, "6"},
-		{`{"tables":[]}`, ``, "6"},
-		{``, `{"a":1}`, "6"},
+	const id = "0a000000-0000-0000-0000-000000000001:101"
+	without := string(encode(t, example()))
+	for text, change := range map[string]func(*checkpoint.Checkpoint){
+		`"begun"`: func(c *checkpoint.Checkpoint) { c.Begun = []checkpoint.Begun{{GTID: id, Rows: 7}} },
+		`"paused": "2026-05-06T06:08:09Z"`: func(c *checkpoint.Checkpoint) {
+			c.Paused = time.Date(2026, 5, 6, 7, 8, 9, 0, time.FixedZone("", 3600))
+		},
+		`"last"`: func(c *checkpoint.Checkpoint) {
+			c.Last = &checkpoint.Last{GTID: id, CommitMicros: 1_700_000_000_000_001}
+		},
+		`"skips"`: func(c *checkpoint.Checkpoint) {
+			c.Skips = []checkpoint.Skip{{Position: "a:1#2", Table: "app.o", ID: []byte{0xff}, CommitMicros: 7, DeadLetter: true}}
+		},
+		`"servers"`: func(c *checkpoint.Checkpoint) { c.Servers = json.RawMessage(`{"a":1}`) },
 	} {
 		c := example()
-		c.Columns, c.Servers = json.RawMessage(row.columns), json.RawMessage(row.servers)
+		change(c)
 		data := encode(t, c)
-		got, err := checkpoint.Unmarshal(data, "orders")
-		if err != nil || !cmp.Equal(c, got, decodedColumns) || !strings.Contains(string(data), `"version": `+row.version) {
-			t.Errorf("%+v: got %s, %v", row, data, err)
+		if key, _, _ := strings.Cut(text, ":"); !strings.Contains(string(data), text) || strings.Contains(without, key) {
+			t.Errorf("%s must be in\n%s\nand not in\n%s", text, data, without)
+		}
+		if got, err := checkpoint.Unmarshal(data, "orders"); err != nil || !cmp.Equal(c, got, decodedColumns) {
+			t.Errorf("%s: got %+v, %v", text, got, err)
 		}
 	}
 }

@@ -31,7 +31,7 @@ func TestOtherPositionsAreStoredAsCursors(t *testing.T) {
 			}
 		}
 		err = json.Unmarshal(data, &stored)
-		if c := stored.Checkpoint; err != nil || stored.Version != 7 || c.Set != "" ||
+		if c := stored.Checkpoint; err != nil || stored.Version != 8 || c.Set != "" ||
 			c.Cursor.Kind != kind || c.Cursor.Position != position {
 			t.Errorf("%v: %s", err, data)
 		}

@@ -33,14 +33,13 @@ func text(t *testing.T, s *checkpoint.Snapshot) string {
 	return string(b)
 }
 
-// A checkpoint with a snapshot is of a version that older relays refuse: they would drop it and go on in the binlog.
-func TestASnapshotIsStoredAsVersion4(t *testing.T) {
+func TestASnapshotIsStored(t *testing.T) {
 	t.Parallel()
 	x := checkpoint.NewSnapshot([]string{"a.b", "a.c"}, begun)
 	x = x.Set(0, checkpoint.SnapshotTable{Table: "a.b", Key: []string{"id"}, Until: json.RawMessage(`["9"]`)}).At(json.RawMessage(`["4"]`), 3)
 	c := &checkpoint.Checkpoint{Name: "r", GTIDSet: new(gtid.Set), Snapshot: x, Time: begun}
 	data, err := checkpoint.Marshal(c)
-	if err != nil || !strings.Contains(string(data), `"version": 4`) {
+	if err != nil || !strings.Contains(string(data), `"snapshot": {`) {
 		t.Fatalf("%v\n%s", err, data)
 	}
 	got, err := checkpoint.Unmarshal(data, "r")

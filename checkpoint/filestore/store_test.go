@@ -76,7 +76,7 @@ func TestStoreNeverOverwritesWhatItCannotTrust(t *testing.T) {
 		"another program's file": {"[mysqld]\nserver_id = 1\n", checkpoint.ErrForeign},
 		"another relay's":        {strings.ReplaceAll(string(good), storetest.Name, "billing"), checkpoint.ErrDamaged},
 		"a torn one":             {string(good[:100]), checkpoint.ErrDamaged},
-		"a newer one":            {strings.Replace(string(good), `"version": 1`, `"version": 9`, 1), checkpoint.ErrVersion},
+		"a newer one":            {strings.Replace(string(good), `"version": 8`, `"version": 9`, 1), checkpoint.ErrVersion},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

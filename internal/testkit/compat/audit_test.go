@@ -14,7 +14,7 @@ import (
 
 var auditOn = []string{"--set=audit.enabled=true", "--set=audit.delay=1s"}
 
-// The audit continues across an upgrade, a rollback and another upgrade, with no step between them.
+// The audit continues along each upgrade path, with no step between the builds.
 func TestUpgradeAndRollbackWithTheAudit(t *testing.T) {
 	t.Parallel()
 	for _, released := range since(t, third) {
@@ -34,7 +34,9 @@ func testUpgradeAndRollbackWithTheAudit(t *testing.T, released *build) {
 			t.Parallel()
 			s := newMarkingSite(t, c.mode)
 			sets := append([]string{"--set=checkpoint.store=" + c.store}, auditOn...)
-			for i, b := range []*build{released, current, released, current} {
+			var want []string
+			for i, b := range released.upgradePath() {
+				want = append(want, fmt.Sprint("a=", i+1))
 				address, stop := s.start(b, sets...)
 				s.awaitAudited(address, i)
 				s.insert(fmt.Sprintf(`('a', 'Placed', '%d')`, i+1))
@@ -44,12 +46,12 @@ func testUpgradeAndRollbackWithTheAudit(t *testing.T, released *build) {
 				}
 				stop()
 			}
-			s.wantRecords("a=1 a=2 a=3 a=4")
+			s.wantRecords(strings.Join(want, " "))
 		})
 	}
 }
 
-// Each build names a row that is not in the binlog. The other one keeps that possible loss, and can dismiss it.
+// Each build names a row that is not in the binlog. The next one keeps that possible loss, and can dismiss it.
 func TestAuditAndPossibleLosses(t *testing.T) {
 	t.Parallel()
 	for _, released := range since(t, third) {
@@ -61,7 +63,10 @@ func TestAuditAndPossibleLosses(t *testing.T) {
 }
 
 func testAuditAndPossibleLosses(t *testing.T, released *build) {
-	other := map[*build]*build{released: current, current: released}
+	next := map[*build]*build{released: current, current: current}
+	if released == latest {
+		next[current] = latest
+	}
 	wantKept(t, []*build{released}, 20, func(b *build, facts surface) {
 		s := newMarkingSite(t, "binlog")
 		address, stop := s.start(b, auditOn...)
@@ -84,13 +89,13 @@ func testAuditAndPossibleLosses(t *testing.T, released *build) {
 		}
 		stop()
 
-		address, stop = s.start(other[b], auditOn...)
+		address, stop = s.start(next[b], auditOn...)
 		defer stop()
-		if other[b] == released {
-			// The releases list a stored loss while they start, but refuse to dismiss it until they are active.
+		if next[b] == released {
+			// The release lists a stored loss while it starts, but refuses to dismiss it until it is active.
 			s.awaitStatus(address, "the active role", func(status relay.Status) bool { return status.Role == relay.RoleActive })
 		}
-		run(t, s.dir, other[b].binary, "dismiss", s.awaitLoss(address), "--set=http.address="+address)
+		run(t, s.dir, next[b].binary, "dismiss", s.awaitLoss(address), "--set=http.address="+address)
 	})
 }
 

@@ -7,22 +7,21 @@ import (
 	"outbox-relay/internal/testkit/sandbox"
 )
 
-// The checkpoint names the Kafka cluster, and 0.2.0 opens it all the same. It drops the name at its first save.
 func TestRollbackWithTheKafkaCluster(t *testing.T) {
 	t.Parallel()
-	need(t, second)
+	need(t, latest)
 	for _, kind := range stores {
 		t.Run(kind, func(t *testing.T) {
 			s, store := newSite(t), "--set=checkpoint.store="+kind
 			catchUp := func(b *build) {
-				run(t, s.dir, b.binary, append([]string{"run", "--until-caught-up", store}, b.flagsBefore(second)...)...)
+				run(t, s.dir, b.binary, "run", "--until-caught-up", store)
 			}
 			catchUp(current)
-			for _, b := range []*build{current, second, current} {
+			for _, b := range []*build{current, latest, current} {
 				s.insert(`('a', 'Placed', '1')`)
 				catchUp(b)
 				shown := run(t, s.dir, current.binary, "checkpoint", "show", "--json", store)
-				if strings.Contains(shown, `"kafka_cluster"`) != (b == current) || strings.Contains(shown, "possible_losses") {
+				if !strings.Contains(shown, `"kafka_cluster"`) || strings.Contains(shown, "possible_losses") {
 					t.Errorf("after a run of %s the checkpoint is %s", b.name, shown)
 				}
 			}
@@ -31,17 +30,17 @@ func TestRollbackWithTheKafkaCluster(t *testing.T) {
 	}
 }
 
-// Polling has no position, so nothing else makes it save.
+// Polling has no position, so without the audit nothing else makes it save.
 func TestPollingStoresTheKafkaCluster(t *testing.T) {
 	t.Parallel()
-	need(t, second)
+	need(t, latest)
 	s := newMarkingSite(t, "poll")
-	_, stop := s.start(current, current.flagsBefore(second)...)
+	_, stop := s.start(current, "--set=audit.enabled=false")
 	s.insert(`('a', 'Placed', '1')`)
 	s.awaitMarked()
 	sandbox.Eventually(t, "the cluster to be stored", func() bool {
 		return strings.Contains(run(t, s.dir, current.binary, "checkpoint", "show", "--json"), `"kafka_cluster"`)
 	})
 	stop()
-	run(t, s.dir, second.binary, "run", "--until-caught-up")
+	run(t, s.dir, latest.binary, "run", "--until-caught-up")
 }

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 	"time"
 
@@ -14,34 +13,6 @@ import (
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/relay"
 )
-
-// The changelog's step is to replace the delayed delete by marks. The rows that wait are then marked, and none is lost.
-func TestARollbackFromADelayedDeleteMarksTheWaitingRows(t *testing.T) {
-	t.Parallel()
-	// Only 0.5.0 shows this, so a run for a later release builds it too.
-	since(t, fifth)
-	released, err := sandbox.ReleaseBinary(t.Context(), fifth.name)
-	must(t, err)
-
-	s := newMarkingSite(t, "binlog")
-	delayed := []string{
-		"run", "--until-caught-up",
-		"--set=tables.0.after_publish.action=delete", "--set=tables.0.after_publish.retention=24h",
-	}
-	run(t, s.dir, current.binary, delayed...)
-	s.insert(`('a', 'Placed', '1')`)
-	s.sql("TRUNCATE outbox")
-	s.insert(`('a', 'Placed', '2')`)
-	run(t, s.dir, current.binary, delayed...)
-
-	if _, err := output(s.dir, released, delayed...); err == nil || !strings.Contains(err.Error(), "78") {
-		t.Fatalf("the release does not refuse the delayed delete: %v", err)
-	}
-	s.insert(`('a', 'Placed', '3')`)
-	run(t, s.dir, released, "run", "--until-caught-up")
-	s.awaitMarked()
-	s.wantRecords("a=1 a=2 a=3")
-}
 
 // The TRUNCATE and the early deletions have no format version, so a build that cannot read them would drop them without
 // an error.

@@ -12,74 +12,9 @@ import (
 	"testing"
 
 	"outbox-relay/internal/problem"
-	"outbox-relay/internal/testkit/kittest"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/relay"
 )
-
-// Release 0.8.0 has no permit for oversized rows, and forgets the trail of the skipped ids beyond the first 100. After
-// the second upgrade, fix must not take the rows that it has a trail of for all that were skipped.
-//
-//tier:slow
-func TestARollbackDuringAnIncidentLosesNoRow(t *testing.T) {
-	t.Parallel()
-	need(t, eighth)
-	const (
-		keyless   = `(NULL, 'Placed', '0')`                             // skipped
-		oversized = `('a', 'Strict', JSON_QUOTE(REPEAT('x', 1100000)))` // halts
-		correct   = "UPDATE outbox SET aggregate_id = 'a', payload = CONCAT(id) WHERE "
-
-		exitOpen = 7
-		junk     = 123
-		rows     = 164
-	)
-	s := newIncidentSite(t)
-	run(t, s.dir, current.binary, "run", "--until-caught-up")
-
-	s.insertCopies(120, keyless)
-	s.insertCopies(3, oversized) // the last is the junk
-	s.sql(correct + "id IN (121, 122)")
-
-	address, stop := s.start(current)
-	s.fix(current, address, exitOpen, s.awaitHaltAt(address, 121))
-	s.awaitHaltAt(address, junk)
-	stop()
-
-	stored := s.loadCheckpoint("--set=checkpoint.store=file")
-	permitsOf(t, stored)
-	if list := stored.Skipped.Of(s.name + ".outbox"); list == nil || list.Trail.Sum == 0 {
-		t.Fatalf("no trail is stored: %+v", list)
-	}
-
-	// The junk has kept the checkpoint before its transaction, so the release meets the corrected rows again. It cannot
-	// take the junk off a full list.
-	address, stop = s.start(eighth)
-	s.fix(eighth, address, exitOpen, s.awaitHaltAt(address, 121))
-	s.fix(eighth, address, exitOpen, s.awaitHaltAt(address, junk), "--give-up")
-	s.insertCopies(30, keyless)
-	s.insertCopies(1, oversized)
-	s.awaitHaltAt(address, 154)
-	stop()
-
-	address, stop = s.start(current)
-	defer stop()
-	s.insertCopies(10, keyless)
-	s.sql(correct + "id = 154")
-	s.fix(current, address, 0, s.awaitHaltAt(address, 154))
-	s.sql(correct + "aggregate_id IS NULL")
-	s.fix(current, address, exitOpen, s.awaitProblem(address, problem.RowsSkipped, 1)) // the junk is left
-
-	published := map[string]bool{}
-	for _, m := range consume(t, s.topic) {
-		published[string(m.Value)] = true
-	}
-	for id := 1; id <= rows; id++ {
-		if id != junk && !published[strconv.Itoa(id)] {
-			t.Errorf("Kafka lacks row %d", id)
-		}
-	}
-	kittest.Equal(t, len(published), rows-1)
-}
 
 // newIncidentSite returns a site whose relay halts at a bad row of the type Strict, and skips other bad rows.
 func newIncidentSite(t *testing.T) *site {

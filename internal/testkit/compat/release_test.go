@@ -106,13 +106,13 @@ func (b *build) atLeast(oldest *build) bool {
 	return b == current || slices.Index(history, b) >= slices.Index(history, oldest)
 }
 
-// flagsBefore returns the flags with which b must run so that next can open its checkpoint. Release 0.2.0 refuses a
-// checkpoint with the audit's progress, and today's build audits by default.
-func (b *build) flagsBefore(next *build) []string {
-	if b == current && next == second {
-		return []string{"--set=audit.enabled=false"}
+// upgradePath returns the builds that take turns in a test of the upgrade from b. Only latest supports a rollback, so
+// only its path continues with a rollback and a second upgrade.
+func (b *build) upgradePath() []*build {
+	if b == latest {
+		return []*build{b, current, b, current}
 	}
-	return nil
+	return []*build{b, current}
 }
 
 // since returns the releases of this run from oldest on. It skips the test if there is none.
@@ -135,10 +135,15 @@ func need(t *testing.T, released *build) {
 	}
 }
 
-// eachDirection runs a parallel subtest for the upgrade from each release since oldest, and for the rollback to it.
+// eachDirection runs a parallel subtest for the upgrade from each release since oldest, and for the rollback to latest.
 func eachDirection(t *testing.T, oldest *build, test func(t *testing.T, from, to *build)) {
+	type direction struct{ from, to *build }
 	for _, released := range since(t, oldest) {
-		for _, c := range []struct{ from, to *build }{{released, current}, {current, released}} {
+		directions := []direction{{released, current}}
+		if released == latest {
+			directions = append(directions, direction{current, latest})
+		}
+		for _, c := range directions {
 			t.Run(c.from.name+" to "+c.to.name, func(t *testing.T) {
 				t.Parallel()
 				test(t, c.from, c.to)

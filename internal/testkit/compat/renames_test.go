@@ -14,12 +14,7 @@ import (
 //tier:slow
 func TestARollbackDuringTheCatchUpOfARenamedTableLosesNothing(t *testing.T) {
 	t.Parallel()
-	for _, released := range since(t, fourth) {
-		t.Run(released.name, func(t *testing.T) { testRollbackDuringACatchUp(t, released) })
-	}
-}
-
-func testRollbackDuringACatchUp(t *testing.T, released *build) {
+	need(t, latest)
 	s := newMarkingSite(t, "binlog")
 	s.sql("ALTER TABLE outbox ALTER event_type SET DEFAULT 'Placed'")
 	s.sql("CREATE TABLE before_rename LIKE outbox")
@@ -49,15 +44,11 @@ func testRollbackDuringACatchUp(t *testing.T, released *build) {
 	s.awaitStatus(address, "the first save", paused)
 	kill()
 
-	address, kill = s.startToKill(released)
+	address, kill = s.startToKill(latest)
 	defer kill()
 	s.awaitStatus(address, "the pause", paused)
 	request(t, "POST", address, "/resume")
 	s.insert("('last', 'Placed', '3')")
 	s.awaitMarked()
-	if released == fourth {
-		s.wantRecords("other=2 renamed=1 other=2 last=3") // that release cannot read one table alone
-	} else {
-		s.wantRecords("other=2 renamed=1 last=3")
-	}
+	s.wantRecords("other=2 renamed=1 last=3")
 }

@@ -9,8 +9,8 @@ import (
 	"outbox-relay/internal/testkit/sandbox"
 )
 
-// 0.3.0 drops the history of the rules. The next upgrade is no first start, and repeats none of the earlier rows.
-func TestARuleChangeDuringARollbackRepeatsNoRow(t *testing.T) {
+// 0.3.0 stores no history of the rules. An upgrade from it is no first start, and repeats none of the earlier rows.
+func TestARuleChangeBeforeAnUpgradeRepeatsNoRow(t *testing.T) {
 	t.Parallel()
 	need(t, third)
 	for _, mode := range []string{"binlog", "poll"} {
@@ -18,13 +18,12 @@ func TestARuleChangeDuringARollbackRepeatsNoRow(t *testing.T) {
 			t.Parallel()
 			s := newMarkingSite(t, mode)
 			first := "--set=tables.0.topic=" + sandbox.SharedKafka(t).NewTopic(t, 1, nil)
-			second := "--set=tables.0.topic=" + sandbox.SharedKafka(t).NewTopic(t, 1, nil)
 			last := "--set=tables.0.topic=" + s.topic
 			for i, step := range []struct {
 				*build
 
 				topic string
-			}{{current, first}, {current, second}, {third, second}, {third, last}, {current, last}} {
+			}{{third, first}, {third, last}, {current, last}} {
 				address, stop := s.start(step.build, append([]string{step.topic}, auditOn...)...)
 				s.awaitAudited(address, i)
 				s.insert(fmt.Sprintf(`('a', 'Placed', '%d')`, i+1))
@@ -39,10 +38,10 @@ func TestARuleChangeDuringARollbackRepeatsNoRow(t *testing.T) {
 			out, _ := cmd.Output()
 			var report struct{ Counts map[string]int }
 			must(t, json.Unmarshal(out, &report))
-			if code := cmd.ProcessState.ExitCode(); code != 6 || report.Counts["before_history"] != 3 {
+			if code := cmd.ProcessState.ExitCode(); code != 6 || report.Counts["before_history"] != 1 {
 				t.Errorf("verify exits %d: %s", code, out)
 			}
-			s.wantRecords("a=4 a=5")
+			s.wantRecords("a=2 a=3")
 		})
 	}
 }

@@ -14,7 +14,7 @@ import (
 // During a rollout, the status command of one build meets the relay of the other. Its layout is no promise.
 func TestStatusReadsTheOtherBuild(t *testing.T) {
 	t.Parallel()
-	eachDirection(t, fourth, func(t *testing.T, running, asking *build) {
+	eachDirection(t, latest, func(t *testing.T, running, asking *build) {
 		s := newMarkingSite(t, "binlog")
 		address, stop := s.start(running, auditOn...)
 		defer stop()

@@ -30,7 +30,7 @@ func testCrashAndRollbackWithManyTenants(t *testing.T, released *build) {
 			t.Parallel()
 			s := newTenantSite(t, 300)
 			checked := 0
-			for i, b := range []*build{current, released, current} {
+			for i, b := range released.upgradePath() {
 				sets := []string{"--set=checkpoint.store=" + store, "--set=audit.enabled=true"}
 				address, kill := s.startToKill(b, append(sets, "--set=audit.delay=1s")...)
 				s.awaitQuietAudit(address, checked)
@@ -49,21 +49,25 @@ func testCrashAndRollbackWithManyTenants(t *testing.T, released *build) {
 			if n := len(consume(t, s.topic)); n != checked {
 				t.Errorf("Kafka has %d records, want %d", n, checked)
 			}
-			s.expectALossAfterTheCrashIsFound(released, store)
+			last := current
+			if released == latest {
+				last = latest
+			}
+			s.expectALossAfterTheCrashIsFound(last, store)
 		})
 	}
 }
 
-// expectALossAfterTheCrashIsFound rolls back once more. An idle tenant has a row that bypassed the binlog, and another
-// has one before DDL that no lookup can undo.
-func (s *site) expectALossAfterTheCrashIsFound(released *build, store string) {
+// expectALossAfterTheCrashIsFound starts b after the last crash. An idle tenant has a row that bypassed the binlog, and
+// another has one before DDL that no lookup can undo.
+func (s *site) expectALossAfterTheCrashIsFound(b *build, store string) {
 	s.t.Helper()
 	must(s.t, s.mysql.Exec(s.t.Context(), "USE "+s.name, "SET sql_log_bin = 0",
 		"INSERT INTO tenant_7 (aggregate_id, payload, status, published_at) "+
 			"VALUES ('lost', '0', 'PUBLISHED', NOW() - INTERVAL 1 HOUR)", "SET sql_log_bin = 1"))
 	s.sql("INSERT INTO tenant_0 (aggregate_id, payload) VALUES ('a', '3')")
 	s.sql("ALTER TABLE tenant_0 DROP migration_0")
-	address, kill := s.startToKill(released,
+	address, kill := s.startToKill(b,
 		"--set=checkpoint.store="+store, "--set=audit.enabled=true", "--set=audit.delay=1s")
 	defer kill()
 	now := time.Now()

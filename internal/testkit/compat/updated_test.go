@@ -8,7 +8,7 @@ import (
 
 func TestARollbackContinuesFromACheckpointWithUpdatedRows(t *testing.T) {
 	t.Parallel()
-	need(t, third)
+	need(t, latest)
 	s := newMarkingSite(t, "binlog")
 	s.insert(`('a', 'Placed', '1')`)
 	address, stop := s.start(current)
@@ -17,7 +17,7 @@ func TestARollbackContinuesFromACheckpointWithUpdatedRows(t *testing.T) {
 	s.awaitStatus(address, "the warning", func(status relay.Status) bool { return len(status.UpdatedRows) == 1 })
 	stop()
 	s.insert(`('a', 'Placed', '2')`)
-	_, stop = s.start(third)
+	_, stop = s.start(latest)
 	s.awaitMarked()
 	stop()
 	s.wantRecords("a=1 a=2")

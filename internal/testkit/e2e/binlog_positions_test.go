@@ -85,15 +85,14 @@ func TestEnablingGTIDsUnderLoad(t *testing.T) {
 			t.Error("duplicates under exactly-once")
 		}
 	}
-	// End with an outbox row: the note on later transactions without one needs format 6.
 	last := start(t, sites[0], e2e.RelayOptions{})
 	insert(t, sites[0], three...)
 	waitRelayed(t, sites[0], last)
 	stop(t, last)
 	stored, err := os.ReadFile(sites[0].CheckpointPath())
 	noError(t, err)
-	if !strings.Contains(string(stored), `"version": 5`) || regexp.MustCompile(`binlog\.\d+:`).Match(stored) {
-		t.Errorf("an older release cannot read the checkpoint: %s", stored)
+	if !strings.Contains(string(stored), `"gtid_set"`) || regexp.MustCompile(`binlog\.\d+:|"cursor"`).Match(stored) {
+		t.Errorf("the checkpoint does not have only GTIDs as its position: %s", stored)
 	}
 }
 

@@ -286,10 +286,10 @@ func TestASlowServerStillFinishes(t *testing.T) {
 //tier:slow
 func TestASortedSnapshotSurvivesKillsAndARollback(t *testing.T) {
 	t.Parallel()
-	const rows, kills, rollback = 30_000, 20, "7a3a734"
+	const rows, kills = 30_000, 20
 	s := newLargeSite(t, largeTable{rows: rows, randomKeys: true}, e2e.SiteOptions{})
 	s.exec("SET sql_log_bin = 0; UPDATE big SET created_at = DATE(created_at) + INTERVAL HOUR(created_at) HOUR")
-	released, err := sandbox.ReleaseBinary(t.Context(), rollback)
+	released, err := sandbox.ReleaseBinary(t.Context(), sandbox.LatestRelease)
 	sandbox.Require(t, err)
 	proxy, err := sandbox.NewProxy(s.server.Addr())
 	sandbox.Require(t, err)
