@@ -129,7 +129,7 @@ func newDeadLetter(rec *router.Record, poison *Poison, topic, relayName string, 
 // id.
 //
 // A record with the zeros of a ZEROFILL id gets headerID too, because rows are identified by the plain number. Other
-// dead letters must not get headerID, which the Redrive of older releases would copy into the restored record.
+// dead letters must not get headerID, which the Redrive of release 0.11.0 would copy into the restored record.
 func addRowIDHeader(dead *router.Record) {
 	hasID := func(h router.Header) bool {
 		isIDHeader := h.Key == "id" || h.Key == headerID

@@ -137,7 +137,7 @@ func TestARedrivenLetterHasTheHeadersOfItsRow(t *testing.T) {
 	}
 }
 
-// An older release would redrive the header too.
+// Release 0.11.0 would redrive the header too.
 func TestOnlyAnUnpublishableDeadLetterGetsTheIDOfItsRow(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {

@@ -365,7 +365,7 @@ func (a *cli) markRedriven(ctx context.Context, cfg *config.Config, q *redrive.Q
 	}
 	if marked.Unconfirmed > 0 {
 		fmt.Fprintf(a.err, "warning: %s failed: the offset of group %s is past their dead letters, "+
-			"but that does not prove that they were published, because an older release or another tool moved it, "+
+			"but that does not prove that they were published, because another tool moved it, "+
 			"or Kafka has removed dead letters; look for each row's record in its topic, insert the missing rows again, "+
 			"then delete the failed rows\n",
 			quote.Counted(marked.Unconfirmed, "row stays", "rows stay"), quote.Terminal(setup.RedriveGroup(cfg)))

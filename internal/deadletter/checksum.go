@@ -156,7 +156,7 @@ func (q *Queue) StoreMatchedThrough(last Location) error {
 func (q *Queue) Warnings() (warnings []string) {
 	for _, p := range slices.Sorted(slices.Values(q.alteredPartitions)) {
 		warnings = append(warnings, fmt.Sprintf("partition %d of topic %s does not fit what redrive has stored: "+
-			"an older release or another tool moved the offset of group %s, or Kafka truncated or compacted the "+
+			"another tool moved the offset of group %s, or Kafka truncated or compacted the "+
 			`topic; "dead-letter list --all" may show dead letters as published or discarded that are not; `+
 			"look for their records in their topics, and insert the missing rows again",
 			p, q.progress.options.Topic, Group(q.progress.options.Relay)))

@@ -48,8 +48,8 @@ func (s State) IsPending() bool { return s == Pending }
 // Kafka. In the other states the row was published, so a missing record means that the row is lost.
 func (s State) ExplainsMissingRow() bool { return s == Pending || s == Discarded }
 
-// IsStoredAsDiscard reports whether the consumer group lists a dead letter in this state as discarded. Repaired dead
-// letters are listed too, so that older releases, which do not have that state, never redrive them.
+// IsStoredAsDiscard reports whether the consumer group lists a dead letter in this state as discarded. A repaired dead
+// letter is stored as discarded, with an additional mark.
 func (s State) IsStoredAsDiscard() bool { return s == Repaired || s == Discarded }
 
 // Location identifies a message in the dead-letter topic.

@@ -12,7 +12,7 @@ func TestPinnedNote(t *testing.T) {
 	t.Parallel()
 	// The output of DEFLATE may differ between versions of Go, so the sets of offsets are tested separately.
 	note := pinned.Filled[partitionState]()
-	note.Overflow, note.Repaired = nil, nil
+	note.DiscardedRuns, note.Repaired = nil, nil
 	pinned.JSON(t, note, `
 		{"published_ahead":{"s1":2},"unpublishable_before":3,"discarded":[4],"published_receipt":{"from":8,"sum":9,
 		"spent":10},"discarded_receipt":{"from":11,"sum":12,"spent":13}}`)
@@ -27,7 +27,7 @@ func TestPinnedOffsetSets(t *testing.T) {
 	for _, writer := range []string{"Go 1.26", "this build"} {
 		var note partitionState
 		err := json.Unmarshal(text, &note)
-		if err != nil || !slices.Equal(note.Overflow["too_large"], offsetSet{3, 300}) ||
+		if err != nil || !slices.Equal(note.DiscardedRuns["too_large"], offsetSet{3, 300}) ||
 			!slices.Equal(note.Repaired, offsetSet{1, 2, 70_000}) {
 			t.Fatalf("the note of %s was read as %+v, %v", writer, note, err)
 		}

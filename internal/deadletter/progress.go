@@ -18,7 +18,7 @@ import (
 // only the committed offset to learn when to release the key.
 //
 // For example, a partition has complete dead letters at the offsets 0 to 4. With the committed offset 3 and the
-// metadata {"discarded":[1,4]}, 0 and 2 are redriven, 1 and 4 are discarded, and 3 is pending.
+// offsets 1 and 4 stored as discarded, 0 and 2 are redriven, 1 and 4 are discarded, and 3 is pending.
 
 // Progress has the stored states of the dead letters in one topic. All code that needs the state of a dead letter gets
 // it from Classify.
@@ -34,21 +34,19 @@ type partitionState struct {
 	// The relay releases a parked key once this offset is past the key's last dead letter.
 	offset int64
 	// PublishedAhead has, for some original topics, a higher offset up to which their dead letters are redriven. This lets
-	// other topics continue while one topic's dead letter keeps the committed offset back. Older releases ignore this
-	// field, and publish those dead letters again.
+	// other topics continue while one topic's dead letter keeps the committed offset back.
 	PublishedAhead map[string]int64 `json:"published_ahead,omitempty"`
 
 	// UnpublishableBefore marks every unpublishable dead letter before this offset as discarded, so that any number of
 	// them take constant space.
 	UnpublishableBefore int64 `json:"unpublishable_before,omitempty"`
-	// DiscardedOffsets lists the other discarded dead letters, in ascending order.
+	// DiscardedOffsets lists other discarded dead letters, in ascending order. Only releases up to 0.11.0 write it, and
+	// the next save moves its offsets to DiscardedRuns.
 	DiscardedOffsets []int64 `json:"discarded,omitempty"`
-	// Overflow has further discarded dead letters as compact ranges, when listing them all in DiscardedOffsets would take
-	// too much space. Its key is the reason for the dead letter. A range applies only to the dead letters with that
-	// reason, so other messages between them do not split the range.
-	Overflow map[string]offsetSet `json:"discarded_runs,omitempty"`
-	// Repaired says which of the dead letters that the three fields above mark as discarded are in fact repaired. Storing
-	// them as discarded keeps older releases from redriving them.
+	// DiscardedRuns has the other discarded dead letters as compact ranges. Its key is the reason for the dead letter. A
+	// range applies only to the dead letters with that reason, so other messages between them do not split the range.
+	DiscardedRuns map[string]offsetSet `json:"discarded_runs,omitempty"`
+	// Repaired says which of the dead letters that the three fields above mark as discarded are in fact repaired.
 	Repaired offsetSet `json:"repaired,omitempty"`
 
 	// The checksums of the redriven and of the discarded dead letters show whether the offsets above still refer to the
@@ -75,7 +73,7 @@ func NewProgress(o Options, stored map[int32]kafka.Place) (*Progress, error) {
 // HasDiscards reports whether any dead letter is stored as discarded. A repaired dead letter is stored in that way too.
 func (p *Progress) HasDiscards() bool {
 	for _, stored := range p.partitions {
-		if stored.UnpublishableBefore > 0 || len(stored.DiscardedOffsets) > 0 || len(stored.Overflow) > 0 {
+		if stored.UnpublishableBefore > 0 || len(stored.DiscardedOffsets) > 0 || len(stored.DiscardedRuns) > 0 {
 			return true
 		}
 	}
@@ -119,7 +117,7 @@ func summaryOf(e *Entry) entrySummary {
 func (p *partitionState) stateOf(entry entrySummary) State {
 	_, listed := slices.BinarySearch(p.DiscardedOffsets, entry.offset)
 	discardedInBulk := !entry.complete && entry.offset < p.UnpublishableBefore
-	discarded := listed || discardedInBulk || p.Overflow[entry.reason].contains(entry.offset)
+	discarded := listed || discardedInBulk || p.DiscardedRuns[entry.reason].contains(entry.offset)
 
 	switch {
 	case discarded && p.Repaired.contains(entry.offset):
@@ -142,16 +140,10 @@ func (p *partitionState) stateOf(entry entrySummary) State {
 //  2. A redriven one is covered by the committed offset or, once that offset has stopped, by PublishedAhead. This
 //     relies on the dead letters of one original topic being redriven in order.
 //  3. A discarded or repaired one that is unpublishable advances UnpublishableBefore, unless that has stopped.
-//  4. Any other discarded or repaired one goes into Overflow or DiscardedOffsets.
-//
-// The caller sets overflow only on a second attempt, after the metadata has turned out too large. Case 4 then uses
-// Overflow where that is safe. Older releases ignore Overflow, so a complete dead letter after the committed offset
-// stays in DiscardedOffsets: those releases would otherwise publish it.
-func (p *partitionState) withResolved(
-	resolved map[int64]State, entries []entrySummary, end int64, overflow bool,
-) partitionState {
+//  4. Any other discarded or repaired one goes into DiscardedRuns.
+func (p *partitionState) withResolved(resolved map[int64]State, entries []entrySummary, end int64) partitionState {
 	next := partitionState{
-		offset: end, PublishedAhead: map[string]int64{}, Overflow: map[string]offsetSet{},
+		offset: end, PublishedAhead: map[string]int64{}, DiscardedRuns: map[string]offsetSet{},
 		PublishedChecksum: p.PublishedChecksum,
 	}
 	// Here discardedInBulk describes all the entries so far: no unpublishable one is pending, so UnpublishableBefore can
@@ -163,7 +155,7 @@ func (p *partitionState) withResolved(
 		// the end of the partition, so beforeOffset is true until a pending dead letter has stopped the offset.
 		state := cmp.Or(resolved[entry.offset], p.stateOf(entry))
 		beforeOffset := entry.offset < next.offset
-		overflows := false
+		inRun := false
 
 		switch {
 		case state.IsPending():
@@ -180,16 +172,14 @@ func (p *partitionState) withResolved(
 		// In the remaining cases, the dead letter is discarded or repaired.
 		case !entry.complete && discardedInBulk:
 			next.UnpublishableBefore = entry.offset + 1
-		case overflow && (beforeOffset || !entry.complete):
-			overflows = true
 		default:
-			next.DiscardedOffsets = append(next.DiscardedOffsets, entry.offset)
+			inRun = true
 		}
 
 		// An offsetSet stores the offsets at which its ranges begin and end, and add(offset, member) appends one whenever
 		// member changes. So add is called for the dead letters outside the set too, to end the current range.
-		if r := next.Overflow[entry.reason].add(entry.offset, overflows); len(r) > 0 {
-			next.Overflow[entry.reason] = r
+		if r := next.DiscardedRuns[entry.reason].add(entry.offset, inRun); len(r) > 0 {
+			next.DiscardedRuns[entry.reason] = r
 		}
 		if state.IsStoredAsDiscard() {
 			next.DiscardedChecksum.add(entry.offset, entry.digest)
@@ -204,8 +194,8 @@ func (p *partitionState) withResolved(
 
 	// Close the open ranges, so that they do not cover dead letters that arrive later.
 	next.Repaired = next.Repaired.add(end, false)
-	for reason, r := range next.Overflow {
-		next.Overflow[reason] = r.add(end, false)
+	for reason, r := range next.DiscardedRuns {
+		next.DiscardedRuns[reason] = r.add(end, false)
 	}
 	return next
 }

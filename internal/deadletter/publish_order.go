@@ -22,8 +22,8 @@ type attempt struct {
 
 // partitionTopic identifies the complete dead letters that are in the same partition of the dead-letter topic and have
 // the same original topic. A single stored offset records how far such a group is redriven. So if one of them stays
-// pending, no later one can be stored as Redriven. A limited number of later ones may still be published, and are then
-// stored as Repaired, because that state is stored for each dead letter separately.
+// pending, no later one can be stored as Redriven. Later ones may still be published, and are then stored as
+// Repaired, because that state is stored for each dead letter separately.
 type partitionTopic struct {
 	partition int32
 	topic     string
@@ -37,9 +37,6 @@ type publishOrder struct {
 	// sentCorrected has the records of corrected rows that were published. A row that failed twice has two dead letters
 	// which share one such record, and nothing needs to be sent for the second.
 	sentCorrected map[*router.Record]bool
-	// outOfOrderBudget is how many more dead letters may be resolved although their partitionTopic is blocked. Each takes
-	// space in the consumer group's metadata, which is limited.
-	outOfOrderBudget int
 }
 
 // process publishes a dead letter with send unless the dead letter is blocked, and returns its next state. send returns
@@ -70,10 +67,9 @@ func (o *publishOrder) process(a *attempt, send func(*router.Record) error) (sta
 		o.blockedKeys[orderKey{a.Corrected.Topic, string(a.Corrected.OrderingKey())}]
 
 	// outOfOrder means that resolving this dead letter would overtake a pending one of its partitionTopic. It may then be
-	// sent only if fix has supplied Corrected, its key is not blocked (with or without park_keys), and there is space left
-	// to store its state.
+	// sent only if fix has supplied Corrected, and its key is not blocked (with or without park_keys).
 	outOfOrder := o.blockedTopics[topic] && complete
-	mayGoAhead := a.Corrected != nil && !o.blockedKeys[a.orderKey] && o.outOfOrderBudget > 0
+	mayGoAhead := a.Corrected != nil && !o.blockedKeys[a.orderKey]
 	blockedByTopic := outOfOrder && !mayGoAhead
 
 	state, failure, err = a.trySend(blockedByKey || blockedByNewKey || blockedByTopic, send)
@@ -82,10 +78,6 @@ func (o *publishOrder) process(a *attempt, send func(*router.Record) error) (sta
 		o.sentCorrected[a.Corrected] = true
 	}
 
-	// trySend can resolve even a blocked dead letter, as Delivered or Discarded, so the budget can fall below zero.
-	if outOfOrder && !state.IsPending() {
-		o.outOfOrderBudget--
-	}
 	// Storing Redriven would also cover the earlier dead letter that is still pending. See partitionTopic.
 	if outOfOrder && state == Redriven {
 		state = Repaired

@@ -201,18 +201,12 @@ func (q *Queue) selectEntries(ctx context.Context, s Selection, newState State) 
 
 // nextPartitionState returns the state to store for a partition after the changes in resolved, which maps offsets to
 // new states. The result has both the offset and the note, and nothing is stored yet.
-//
-// The first attempt lists each discarded or repaired offset, which older releases can read too. If the JSON then
-// exceeds maxBytes, the second attempt (overflow) uses compact ranges. Older releases ignore those ranges, so
-// withResolved still lists each dead letter that they would otherwise publish. If that does not fit either, the error
-// is ErrMetadataFull.
+// If the note would exceed maxBytes, the error is ErrMetadataFull.
 func (q *Queue) nextPartitionState(partition int32, resolved map[int64]State, maxBytes int) (partitionState, error) {
 	current := q.progress.partitions[partition]
-	for _, overflow := range []bool{false, true} {
-		next := current.withResolved(resolved, q.summaries[partition], q.endOffsets[partition], overflow)
-		if metadata, err := json.Marshal(next); err != nil || len(metadata) <= maxBytes {
-			return next, err
-		}
+	next := current.withResolved(resolved, q.summaries[partition], q.endOffsets[partition])
+	if metadata, err := json.Marshal(next); err != nil || len(metadata) <= maxBytes {
+		return next, err
 	}
 
 	return partitionState{}, fmt.Errorf("in partition %d of topic %s, %w",

@@ -24,10 +24,6 @@ import (
 // after each batch, so a crash duplicates at most one batch.
 const batchDeadLetters, batchBytes = 500, 16 << 20
 
-// maxOutOfOrder limits how many dead letters are resolved while an earlier one is pending. Each then needs its own
-// entry in the consumer group's metadata, and this many are sure to fit.
-const maxOutOfOrder = 300
-
 // RefusedError wraps the error of a record that cannot be published, however often it is retried.
 type RefusedError struct{ Err error }
 
@@ -108,18 +104,10 @@ type RedriveRun struct {
 
 // NewRedriveRun returns a run that publishes through sender. Nothing is sent until Run is called.
 func (q *Queue) NewRedriveRun(sender Sender, plan Plan) *RedriveRun {
-	// The discarded offsets after the committed offset already use a part of the space for out-of-order states.
-	// DiscardedOffsets is sorted.
-	budget := maxOutOfOrder
-	for _, p := range q.progress.partitions {
-		beforeOffset, _ := slices.BinarySearch(p.DiscardedOffsets, p.offset)
-		budget -= len(p.DiscardedOffsets) - beforeOffset
-	}
-
 	return &RedriveRun{
 		queue: q, sender: sender, plan: plan, sent: map[*router.Record]bool{},
 		order: publishOrder{
-			parksKeys: q.progress.options.ParksKeys, outOfOrderBudget: budget,
+			parksKeys:   q.progress.options.ParksKeys,
 			blockedKeys: map[orderKey]bool{}, blockedTopics: map[partitionTopic]bool{}, sentCorrected: map[*router.Record]bool{},
 		},
 	}

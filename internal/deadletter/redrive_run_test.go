@@ -155,19 +155,42 @@ func TestThousandsOfMixedFatesAreStoredAndSentInOrder(t *testing.T) {
 	}
 }
 
-// An older release knows only the offset and the single discards.
-func TestNoStateIsStoredThatARollbackWouldPublish(t *testing.T) {
-	m := &memory{t: t, words: append([]string{"xr"}, slices.Repeat([]string{"ar+"}, 2000)...)}
-	if err := m.fix(false); !errors.Is(err, ErrMetadataFull) {
-		t.Fatal(err)
-	}
-	stored := m.open().progress.partitions[0]
-	if repaired := strings.Count(m.states(), "+"); repaired == 0 || len(stored.DiscardedOffsets) != repaired {
-		t.Errorf("%d are repaired, and the note is %s", repaired, m.place.Note)
-	}
+func TestThousandsAreRepairedBehindAPendingDeadLetter(t *testing.T) {
+	repaired := strings.Repeat("+", 2000)
+	for name, pending := range map[string]string{"of the same topic": "br", "of another topic": "xr"} {
+		m := &memory{t: t, words: append([]string{pending}, slices.Repeat([]string{"ar+"}, 2000)...)}
+		for range 2 { // the second run must send nothing
+			if err := m.fix(false); err != nil || m.states() != "."+repaired || len(m.sent) != 2000 {
+				t.Fatalf("%s: %d were sent, and the note is %s: %v", name, len(m.sent), m.place.Note, err)
+			}
+		}
+		if m.place.Offset != 0 || len(m.place.Note) > 200 {
+			t.Errorf("%s: the stored state is %+v", name, m.place)
+		}
 
-	if err := m.fix(true); err != nil || m.states() != "-"+strings.Repeat("+", 2000) || m.place.Offset != 2001 {
-		t.Errorf("once the first has ended: %+v, %v", m.place, err)
+		if err := m.fix(true); err != nil || m.states() != "-"+repaired || m.place.Offset != 2001 {
+			t.Errorf("%s: once the first is discarded: %+v, %v", name, m.place, err)
+		}
+	}
+}
+
+func TestOnlyStatesThatKeepAlternatingFillTheNote(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 2))
+	for letters, want := range map[int]error{10_000: nil, 40_000: ErrMetadataFull} {
+		m := &memory{t: t}
+		for range letters {
+			m.words = append(m.words, []string{"br", "ar+"}[random.IntN(2)])
+		}
+		if err := m.fix(false); !errors.Is(err, want) {
+			t.Errorf("%d dead letters: got %v, want %v", letters, err, want)
+		}
+	}
+}
+
+func TestTheListedDiscardsOfAnEarlierReleaseSurviveASave(t *testing.T) {
+	m := &memory{t: t, words: []string{"br", "ap", "ar+"}, place: kafka.Place{Note: `{"discarded":[1]}`}}
+	if err := m.fix(false); err != nil || m.states() != ".-+" || !slices.Equal(m.sent, []int{2}) {
+		t.Errorf("sent %v, with the states %s: %v", m.sent, m.states(), err)
 	}
 }
 

@@ -1,8 +1,6 @@
 package verify_test
 
 import (
-	"cmp"
-	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
@@ -441,23 +439,9 @@ func (l *life) checkReaders() {
 			l.expect(excused || row.first > 0, "row %s is listed as published, but never was", row.id)
 			stale := excused && has && !l.unsettled && !l.isAnonymous(row)
 			l.expect(!stale, "Kafka has row %s, but its dead letter has the state %d", row.id, e.State)
-			l.checkRollback(e)
 		}
 	}
 	l.checkOrder()
-}
-
-// checkRollback reads the stored state as release 0.7.0 does.
-func (l *life) checkRollback(e *deadletter.Entry) {
-	var old struct {
-		Before    int64   `json:"unpublishable_before"`
-		Discarded []int64 `json:"discarded"`
-	}
-	l.require(json.Unmarshal([]byte(cmp.Or(l.place.Note, "{}")), &old))
-
-	at := e.Location.Offset
-	inBulk := e.Unpublishable != nil && at < old.Before
-	l.expect(e.State.IsStoredAsDiscard() == (inBulk || slices.Contains(old.Discarded, at)), "a rollback changes %s", e)
 }
 
 func (l *life) checkOrder() {

@@ -1,19 +1,18 @@
 package compat
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/testkit/kittest"
 	"outbox-relay/internal/testkit/sandbox"
+	"outbox-relay/relay"
 )
 
 func TestNoUpgradeOrRollbackPublishesARepairedDeadLetter(t *testing.T) {
 	t.Parallel()
-	t.Run("current to "+seventh.name, func(t *testing.T) {
-		t.Parallel()
-		need(t, seventh)
-		testRepairedDeadLetters(t, current, seventh)
-	})
 	eachDirection(t, eighth, testRepairedDeadLetters)
 }
 
@@ -44,7 +43,38 @@ func testRepairedDeadLetters(t *testing.T, from, to *build) {
 	if strings.Count(listed, `"discarded":true`) != 2 {
 		t.Errorf("they have not ended: %s", listed)
 	}
-	if to.atLeast(eighth) && strings.Count(listed, `"repaired":true`) != 2 {
+	if strings.Count(listed, `"repaired":true`) != 2 {
 		t.Errorf("they are not repaired: %s", listed)
 	}
+}
+
+// Each row is too large for its topic, so its dead letter has a complete record. The first row is never corrected.
+func TestARollbackReadsThousandsOfRepairsBehindAPendingDeadLetter(t *testing.T) {
+	t.Parallel()
+	need(t, latest)
+	const repaired, exitOpen = 2000, 7
+	s := newSite(t)
+	s.topic = sandbox.SharedKafka(t).NewTopic(t, 1, map[string]string{"max.message.bytes": "2000"})
+	topic := "--set=tables[0].topic=" + s.topic
+
+	s.insert(`('pending', 'Placed', JSON_QUOTE(REPEAT('x', 2500)))`)
+	s.insertCopies(repaired, `('a', 'Placed', JSON_QUOTE(REPEAT('x', 2500)))`)
+	run(t, s.dir, current.binary, "run", "--until-caught-up", topic)
+	s.sql("UPDATE outbox SET payload = CAST(id AS JSON) WHERE aggregate_id = 'a'")
+
+	address, stop := s.start(current, topic)
+	s.awaitStatus(address, "the count of dead letters", func(status relay.Status) bool {
+		return slices.ContainsFunc(status.Problems, func(p problem.Problem) bool { return p.Covers(problem.DeadLetters) })
+	})
+	s.fix(current, address, exitOpen, topic)
+	stop()
+	kittest.Equal(t, len(consume(t, s.topic)), repaired)
+
+	listed := run(t, s.dir, latest.binary, "dead-letter", "list", "--all", "--json")
+	kittest.Equal(t, strings.Count(listed, "\n"), 1+repaired)
+	kittest.Equal(t, strings.Count(listed, `"repaired":true`), repaired)
+
+	// With compression, the release could publish every dead letter that it took for pending.
+	run(t, s.dir, latest.binary, "dead-letter", "redrive", topic, "--set=kafka.compression=lz4")
+	kittest.Equal(t, len(consume(t, s.topic)), repaired+1)
 }
