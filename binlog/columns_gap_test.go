@@ -27,7 +27,7 @@ func TestARestartAfterASkippedPurgeWithoutGTIDsLoadsTheColumns(t *testing.T) {
 	sandbox.Require(t, err)
 	since := regexp.MustCompile(`"since":"(.*?)"`).FindSubmatch(stored)[1]
 	if _, err := gtid.Parse(string(since)); err != nil {
-		t.Errorf("an earlier release cannot load the columns: %v", err)
+		t.Errorf("the stored end of the gap is not a valid position: %v", err)
 	}
 
 	keys := []string{"a"}

@@ -70,7 +70,7 @@ func (c *collector) completeRules(l ruleList, section map[string]any, poison Poi
 	for i := range l.rules {
 		t := &l.rules[i]
 		t.Otherwise = cmp.Or(otherwise[t.Table], PolicyPoison)
-		if t.OnUpdate == "warn" { // the default stays empty, so that older releases accept a printed configuration
+		if t.OnUpdate == "warn" { // the default stays empty, so that writing it out does not change the stored rules
 			t.OnUpdate = ""
 		}
 	}

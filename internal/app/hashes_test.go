@@ -2,12 +2,14 @@ package app
 
 import (
 	"encoding/json"
+	"maps"
 	"slices"
 	"testing"
 
 	"outbox-relay/config"
 	"outbox-relay/internal/app/inspect"
 	"outbox-relay/internal/app/setup"
+	"outbox-relay/internal/readback/audit"
 	"outbox-relay/internal/testkit/pinned"
 	"outbox-relay/internal/testkit/sandbox"
 )
@@ -34,11 +36,16 @@ func TestHashOfTheRoutingIsPinned(t *testing.T) {
 
 func TestHashesOfTheAuditArePinned(t *testing.T) {
 	t.Parallel()
-	pinned.JSON(t, auditFingerprints(loadEveryRuleSetting(t)), `{
+	const stored = `{
 		"shop.%_outbox":{"route":"5f76923c6822", "content":"5eff26d80981", "matches":["7ebba0e76eab"]},
 		"shop.events_%":{"route":"e1381566c97f", "content":"ea41e549f088", "matches":["7ebba0e76eab"]},
 		"shop.plain":{"route":"c9a40c7acdd7", "content":"96d8a9650171", "matches":["33a29186172b"]}
-	}`)
+	}`
+	var want map[string]audit.Fingerprint
+	sandbox.Require(t, json.Unmarshal([]byte(stored), &want))
+	if got := auditFingerprints(loadEveryRuleSetting(t)); !maps.Equal(got, want) {
+		t.Errorf("the hashes are %v, want %v", got, want)
+	}
 }
 
 const storedRules = `[

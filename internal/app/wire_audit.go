@@ -83,7 +83,6 @@ func auditFingerprints(cfg *config.Config) map[string]audit.Fingerprint {
 		f := all[setup.NameOf(t.Table)]
 		all[setup.NameOf(t.Table)] = audit.Fingerprint{
 			Route: sum(f.Route, route, t.Poison.Topic, patternsBefore(cfg, i)), Content: sum(f.Content, r, t.Schema),
-			Matches: append(f.Matches, sum("", r.When, r.WhenNot)),
 		}
 	}
 	return all

@@ -16,8 +16,8 @@ import (
 	"outbox-relay/internal/mysql/sqlname"
 )
 
-// maxListed is the largest number of tables stored as an array of storedTable, which every release reads. More are
-// stored as a compactColumns, which needs checkpoint format 6.
+// maxListed is the largest number of tables stored as an array of storedTable, which records since when each table
+// has had its layout. More are stored as a compactColumns, in which tables share their layouts.
 const maxListed = 16
 
 type storedTable struct {
@@ -30,7 +30,7 @@ type storedTable struct {
 type storedVersion struct {
 	Since   string     `json:"since,omitempty"`
 	Columns ddl.Layout `json:"columns,omitempty"`
-	// Derived holds a layout that is not exact. Older releases ignore it and ask the server.
+	// Derived holds a layout that is not exact.
 	Derived ddl.Layout `json:"derived,omitempty"`
 }
 

@@ -93,8 +93,7 @@ func (u *unlistedFailures) without(transactions *gtid.Set) *unlistedFailures {
 }
 
 // MarshalJSON stores the segment with its unlisted transactions added to Excluded, the transactions whose rows are left
-// alone. A relay that cannot reproduce the failures, such as an older release, then marks none of those rows as
-// published.
+// alone. A relay that cannot reproduce the failures then marks none of those rows as published.
 func (s *binlogSegment) MarshalJSON() ([]byte, error) {
 	type plain binlogSegment
 	out := plain(*s)

@@ -134,7 +134,7 @@ func (t *TopicIDs) encodeIDs() string {
 	if t.encoded == "" && len(t.ids) > 0 {
 		fields := []string{t.cluster}
 		for _, topic := range slices.Sorted(maps.Keys(t.ids)) {
-			// Release 0.6.0 ignores a field without "=".
+			// A topic without an id is stored without "=".
 			fields = append(fields, strings.TrimSuffix(topic+"="+t.ids[topic], "="))
 		}
 		t.encoded = strings.Join(fields, " ")

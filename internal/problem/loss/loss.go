@@ -67,7 +67,7 @@ type Loss struct {
 	Rewind time.Time `json:"rewind,omitzero"`
 	// Rows, if set, identifies all the affected rows by their ids, with one element for each table. An element is Wide if
 	// its exact ids could not be kept, so that it also covers other rows. A checkpoint stores Rows separately from the
-	// loss, in a field that older relays ignore.
+	// loss, in its envelope.
 	Rows []Rows `json:"-"`
 }
 

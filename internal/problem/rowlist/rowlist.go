@@ -78,8 +78,8 @@ type TableRows struct {
 	// the latest entry that was counted there.
 	Unlisted     int64 `json:"unlisted,omitempty"`
 	LastUnlisted int64 `json:"last_unlisted,omitempty"`
-	// Trail is the checksum and the range of the unlisted rows' ids, with which `fix` can find those rows. Release 0.8.0
-	// drops this field when it saves a checkpoint.
+	// Trail is the checksum and the range of the unlisted rows' ids, with which `fix` can find those rows. It is zero in
+	// a list that release 0.8.0 or earlier has stored.
 	Trail UnlistedChecksum `json:"trail,omitzero"`
 	// Topics has the topics of all entries so far. It is nil if any entry's topic is unknown, or if there are too many.
 	Topics []string `json:"topics,omitempty"`

@@ -20,9 +20,6 @@ import (
 
 const server = "3e11fa47-71ca-11e1-9e33-c80aa9429562"
 
-// all is the Fingerprint.Matches of a rule without conditions.
-var all = []string{"all"}
-
 var noLosses = relay.AuditHooks{Losses: func() loss.List { return nil }, Save: func() {}}
 
 func TestGapsAreTheIDsWithoutARow(t *testing.T) {
@@ -39,7 +36,7 @@ func TestGapsAreTheIDsWithoutARow(t *testing.T) {
 
 func TestGoalsAreBoundedAndEndWithTheirTables(t *testing.T) {
 	t.Parallel()
-	start, rules := time.Now().Add(-time.Hour), map[string]Fingerprint{"a.b": {Route: "r", Content: "c", Matches: all}}
+	start, rules := time.Now().Add(-time.Hour), map[string]Fingerprint{"a.b": {Route: "r", Content: "c"}}
 	a := New(&Options{Rules: rules}, nil, noLosses)
 	a.state.Through, a.state.Rules = start, rules
 	for i := range 1000 {
@@ -65,11 +62,11 @@ func TestABacklogIsAuditedInStepsThatARestartKeeps(t *testing.T) {
 	t.Parallel()
 	start := time.Now().Add(-time.Hour).Round(0)
 	minute := func(n int) time.Time { return start.Add(time.Duration(n) * time.Minute) }
-	a := New(&Options{Rules: map[string]Fingerprint{"a.b": {"r", "new", all}}}, nil, relay.AuditHooks{
+	a := New(&Options{Rules: map[string]Fingerprint{"a.b": {"r", "new"}}}, nil, relay.AuditHooks{
 		Save: func() {}, Losses: func() loss.List { return nil },
 		Done: func(_ *gtid.Set, at time.Time) bool { return at.Before(minute(10)) }, // the relay is behind too
 	})
-	a.state.Through, a.state.Rules = start, map[string]Fingerprint{"a.b": {"r", "old", all}}
+	a.state.Through, a.state.Rules = start, map[string]Fingerprint{"a.b": {"r", "old"}}
 	for n := 1; n <= 5; n++ {
 		a.addTarget(&pass{began: minute(n), through: minute(n)})
 	}
@@ -170,13 +167,13 @@ func TestStoredProgressIsBoundedAndSaysWhatItForgot(t *testing.T) {
 func TestAnyChangeSinceTheLastPassBringsInTheEarlierRules(t *testing.T) {
 	t.Parallel()
 	type rules = map[string]Fingerprint
-	first := rules{"a.b": {"r", "c", all}}
+	first := rules{"a.b": {"r", "c"}}
 	for name, later := range map[string][]rules{
 		"unchanged":         {first},
-		"a header":          {{"a.b": {"r", "d", all}}},
-		"a topic, and back": {{"a.b": {"s", "d", all}}, first},
-		"removed, and back": {{"a.c": {"r", "c", all}}, first},
-		"a new pattern":     {{"a.b": {"r", "c", all}, "a.%": {"s", "d", all}}},
+		"a header":          {{"a.b": {"r", "d"}}},
+		"a topic, and back": {{"a.b": {"s", "d"}}, first},
+		"removed, and back": {{"a.c": {"r", "c"}}, first},
+		"a new pattern":     {{"a.b": {"r", "c"}, "a.%": {"s", "d"}}},
 	} {
 		a := New(&Options{Rules: first}, nil, noLosses)
 		a.state.Rules = first
@@ -386,7 +383,7 @@ func TestARowThatMayHaveBeenUpdatedInAnUnreadBinlogIsNotDifferent(t *testing.T) 
 
 func TestOtherTablesMakeThePositionsOfSkippedRowsUncertain(t *testing.T) {
 	t.Parallel()
-	rules := map[string]Fingerprint{"a.b": {Route: "r", Content: "c", Matches: all}}
+	rules := map[string]Fingerprint{"a.b": {Route: "r", Content: "c"}}
 	a := New(&Options{Rules: rules}, nil, noLosses)
 	a.state.Rules = rules
 	a.Skipped(server + ":7#0")
@@ -434,12 +431,12 @@ func TestANewTableIsAuditedFromItsFirstSightDespiteARestart(t *testing.T) {
 	t.Parallel()
 	type rules = map[string]Fingerprint
 	table := outboxread.Table{Name: catalog.TableName{Schema: "a", Name: "n"}}
-	added := rules{"a.b": {"r", "c", all}, "a.n": {"s", "d", all}}
+	added := rules{"a.b": {"r", "c"}, "a.n": {"s", "d"}}
 	a := New(&Options{Rules: added}, nil, noLosses)
-	a.state.Rules = rules{"a.b": {"r", "c", all}}
+	a.state.Rules = rules{"a.b": {"r", "c"}}
 	p := &pass{Auditor: a, previous: a.state}
 	p.storeNewCursors([]*tableWalk{{column: "id", table: table, last: "7"}})
-	for _, today := range []rules{added, {"a.b": {"r", "c", all}, "a.n": {"t", "e", all}}} {
+	for _, today := range []rules{added, {"a.b": {"r", "c"}, "a.n": {"t", "e"}}} {
 		restarted := New(&Options{Rules: today}, a.State(), noLosses)
 		p = &pass{Auditor: restarted, previous: restarted.state}
 		if c := p.previous.Cursors["a.n"]; c == nil || c.After != "7" || p.isNewTable(table) {

@@ -2,7 +2,6 @@ package audit
 
 import (
 	"maps"
-	"slices"
 
 	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/table/rulehistory"
@@ -17,15 +16,13 @@ import (
 // Fingerprint identifies the rules of one table or table pattern by hashes. In the stored progress, a field is emptied
 // when the settings behind it change.
 //
-// The audit only needs to detect that something has changed. The fields are separate because release 0.3.0 uses them
-// individually, and must be able to read the checkpoint after a rollback.
+// The audit only needs to detect that something has changed. It compares both fields, because stored checkpoints have
+// both, and a different hash would make an upgrade look like a change of rules.
 type Fingerprint struct {
 	// Route is a hash of the settings that decide whether a row has a record, and the record's topic, key and id.
 	Route string `json:"route"`
 	// Content is a hash of all settings.
 	Content string `json:"content"`
-	// Matches has a hash of the conditions of each rule. It is emptied if one of those conditions is removed or changed.
-	Matches []string `json:"matches,omitempty"`
 }
 
 // commonRules returns the stored fingerprints, with each part emptied that no longer matches today's rules. A table or
@@ -40,13 +37,6 @@ func commonRules(stored, today map[string]Fingerprint) map[string]Fingerprint {
 		if f.Content != today[name].Content {
 			f.Content = ""
 		}
-
-		// Added conditions do not count as a change.
-		now := today[name].Matches
-		if len(f.Matches) == 0 || slices.ContainsFunc(f.Matches, func(m string) bool { return !slices.Contains(now, m) }) {
-			now = nil
-		}
-		f.Matches = now
 		common[name] = f
 	}
 	return common
@@ -58,7 +48,6 @@ func commonRules(stored, today map[string]Fingerprint) map[string]Fingerprint {
 // The history is also returned if it records a permit or the skip of a topic. Either can discard more rows than the
 // checkpoint can list as skipped, so after a restart only the history explains why those rows are absent.
 func (p *pass) relevantRuleHistory() *rulehistory.History {
-	same := func(a, b Fingerprint) bool { return a.Route == b.Route && a.Content == b.Content }
 	recent := p.ruleHistory.Since(p.previous.Through)
 	if recent == nil {
 		return nil
@@ -66,7 +55,7 @@ func (p *pass) relevantRuleHistory() *rulehistory.History {
 
 	// Move is set if the relay has made a planned move to another Kafka cluster since the last pass. Skips has only the
 	// skips of whole topics.
-	sameRules := len(p.removedRules) == 0 && maps.EqualFunc(p.previous.Rules, p.opts.Rules, same)
+	sameRules := len(p.removedRules) == 0 && maps.Equal(p.previous.Rules, p.opts.Rules)
 	if sameRules && recent.Move == nil && len(recent.Permits)+len(recent.Skips) == 0 {
 		return nil
 	}

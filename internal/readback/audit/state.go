@@ -86,8 +86,7 @@ type unknownRows struct {
 	Why  string    `json:"why"`  // why the first row could not be checked
 	From time.Time `json:"from"` // the start of the period in which the rows were written
 	At   time.Time `json:"at"`   // when the last row was counted
-	// UnreadParts is how many of Rows stand for an unreadable part of the binlog instead of a row. Rows includes them, so
-	// that a release which ignores this field still shows the warning.
+	// UnreadParts is how many of Rows stand for an unreadable part of the binlog instead of a row.
 	UnreadParts int64 `json:"unread_parts,omitempty"`
 }
 
@@ -122,8 +121,7 @@ type storedState struct {
 	// LostIDGaps, stored under the key "lost_holes", counts the id gaps that did not fit into IDGaps.
 	LostIDGaps int64 `json:"lost_holes,omitempty"`
 	// HasOverflow, stored under the key "rests", says that the omitted id gaps are not really lost: each lies within the
-	// Overflow range of its table's cursor. Release 0.4.0 ignores this key, so LostIDGaps is still set, and that release
-	// reports the rows as unknown after a rollback.
+	// Overflow range of its table's cursor.
 	HasOverflow bool `json:"rests,omitempty"`
 	// Skips has the positions of the skipped rows, separated by spaces. SkipsIncomplete is set if any were omitted.
 	Skips           string `json:"skips,omitempty"`
@@ -147,11 +145,9 @@ func encodeState(s state, skips *skippedRows) json.RawMessage {
 		}
 
 		// In poll mode no binlog would show the rows of the omitted id gaps, so store one range that contains them all. A
-		// range from before a restart that has not been read yet is kept too. LostIDGaps must then be positive for the sake
-		// of release 0.4.0; see HasOverflow.
+		// range from before a restart that has not been read yet is kept too.
 		if s.Position == nil && (n < len(withRows) || s.Cursors[table].Overflow != "") {
 			out.Cursors[table], out.HasOverflow = s.Cursors[table].withOverflow(withRows[n:]), true
-			out.LostIDGaps = max(out.LostIDGaps, 1)
 		}
 	}
 

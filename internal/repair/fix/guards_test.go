@@ -173,7 +173,7 @@ func TestGuardsOfAPermit(t *testing.T) {
 		"a key of two":        {given{counted("c"), sent, keyed("a", "b"), foundAs("")}, byID, closes("permit [corrected]")},
 		"and no id column":    {given{counted("c"), sent, keyed("a", "b"), foundAs("1/2")}, byID, closes("permit [sent]")},
 		"another reason":      {given{counted("b"), otherReason}, all, outcome{says: "no rows were discarded"}},
-		"an older relay":      {given{counted("b"), ignored}, all, outcome{did: "permit []", says: "has not moved past"}},
+		"an unused permit":    {given{counted("b"), ignored}, all, outcome{did: "permit []", says: "has not moved past"}},
 	}, "Checkpoint", "Compare", "Each")
 }
 

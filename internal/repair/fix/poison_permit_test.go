@@ -24,7 +24,7 @@ type deploy struct {
 	counted        poisonrows.Rows
 	countErr       error
 	resumes        bool
-	ignoresPermits bool // as release 0.7.0 does
+	ignoresPermits bool
 }
 
 // deployed returns a world with a halt for each letter: a row that is corrected, still bad or gone, or a large one that
@@ -134,7 +134,7 @@ func TestManyBadRows(t *testing.T) {
 		"its new topic does not exist": {
 			rows: "cc", request: all, change: func(w *world) { w.rows[0].NoTopic = true }, want: outcome{says: "does not exist"},
 		},
-		"an older relay": {
+		"the relay does not use the permit": {
 			rows: "c", change: func(w *world) { w.ignoresPermits = true },
 			want: outcome{did: "permit [], permit [], publish 1, skip " + first + ", dismiss", closed: true},
 		},

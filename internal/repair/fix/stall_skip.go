@@ -125,8 +125,8 @@ func (pr *problemRun) closeStallLists(ctx context.Context, before *checkpoint.Ch
 }
 
 // containsOnlyIDs reports whether a new list of skipped rows contains no rows other than those in ids. ids must be in
-// the order in which the relay has skipped the rows. The list may cover only the beginning of ids, because a relay of
-// release 0.8.0 skips only the rows that it has already read.
+// the order in which the relay has skipped the rows. The list may cover only the beginning of ids, because skipTopic
+// can time out before the relay has skipped them all.
 //
 // A list stores only its first ids, in the map IDs, whose values are never 0. For the other rows, it stores their
 // number (Unlisted) and a checksum of their ids (Trail). Count is the sum of both kinds. For example, with the ids 1 to

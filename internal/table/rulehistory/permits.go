@@ -22,7 +22,7 @@ type Permit struct {
 	At           int64     `json:"at"`    // when the relay began to apply the permit
 
 	// Limits has, by topic, the size limit that the oversized rows of the permit exceeded. Until is the commit time of the
-	// permit's last row. Release 0.8.0 drops both fields when it saves the history.
+	// permit's last row. It is used only for oversized rows.
 	Limits map[string]recordsize.Limit `json:"limits,omitempty"`
 	Until  int64                       `json:"until,omitempty"`
 }
@@ -43,11 +43,6 @@ func WithPermit(encoded string, p Permit) string {
 		earlier.Transactions.AddSet(p.Transactions)
 		p.Transactions, p.Since, p.Until = earlier.Transactions, min(p.Since, earlier.Since), max(p.Until, earlier.Until)
 		h.Permits = h.Permits[:last]
-	}
-
-	// Until is only used for oversized rows. Without it, any other permit is stored exactly as release 0.8.0 stores it.
-	if len(p.Limits) == 0 {
-		p.Until = 0
 	}
 
 	h.Permits = append(newest(h.Permits, keptSkips-1), p)
