@@ -28,11 +28,11 @@ const maxToken = 4096
 
 // Token reads TokenFile. White space around the token is dropped. Errors never quote the file's contents.
 func (h HTTP) Token() (string, error) {
-	text, err := textfile.Read(h.TokenFile)
+	text, err := textfile.ReadText(h.TokenFile)
 	if err != nil {
 		return "", fmt.Errorf("reading the token: %w", err)
 	}
-	token := strings.TrimSpace(string(textfile.Decode(text)))
+	token := strings.TrimSpace(string(text))
 	unfit := func(r rune) bool { return r < ' ' || r > '~' } // for a header
 	if token == "" || len(token) > maxToken || strings.ContainsFunc(token, unfit) {
 		return "", fmt.Errorf("%s must hold one line of 1 to %d ASCII characters", h.TokenFile, maxToken)

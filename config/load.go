@@ -140,10 +140,13 @@ func (c *collector) readFile(o Options) (path string, text []byte) {
 		candidates = []string{named}
 	}
 	for _, path := range candidates {
-		text, err := textfile.Read(path)
+		text, err := textfile.ReadText(path)
 		switch {
 		case err == nil:
-			return path, textfile.Decode(text)
+			return path, text
+		case errors.Is(err, textfile.ErrNotText):
+			c.add("", "", "%v", err)
+			return path, nil
 		case errors.Is(err, fs.ErrNotExist) && named == "":
 		case errors.Is(err, fs.ErrNotExist):
 			c.add("", `correct the path, or write the file with "outbox-relay init `+usualArguments+` > FILE"`,

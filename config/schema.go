@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"outbox-relay/internal/support/spelling"
+	"github.com/agnivade/levenshtein"
 )
 
 // The structs of config.go are the schema: key names and choices come from
@@ -98,7 +98,7 @@ func suggest(t reflect.Type, name string) string {
 	plain := strings.ToLower(strings.NewReplacer("-", "_", " ", "_", ".", "_").Replace(name))
 	best, bestDistance := "", len(plain)/3+2
 	for _, f := range fieldsOf(t) {
-		if d := spelling.Distance(plain, f.name); d < bestDistance {
+		if d := levenshtein.ComputeDistance(plain, f.name); d < bestDistance {
 			best, bestDistance = f.name, d
 		}
 		if otherNames[plain] == f.name && bestDistance > 1 {

@@ -75,7 +75,10 @@ func readSecretFile(path string) ([]byte, error) {
 	if len(out) > maxSecret {
 		return nil, fmt.Errorf("password file %s is larger than %d bytes", path, maxSecret)
 	}
-	return textfile.Decode(out), nil
+	if out, err = textfile.Decode(out); err != nil {
+		return nil, fmt.Errorf("password file %s %w", path, err)
+	}
+	return out, nil
 }
 
 func runSecretCommand(ctx context.Context, command []string) ([]byte, error) {

@@ -72,12 +72,12 @@ func (t TLS) Config(host string) (*tls.Config, error) {
 	}
 	c := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: host}
 	if t.CA != "" {
-		pem, err := textfile.Read(t.CA)
+		pem, err := textfile.ReadText(t.CA)
 		if err != nil {
-			return nil, fmt.Errorf("reading the CA file: %w", err)
+			return nil, explainNotPEM(t.CA, "truststore", fmt.Errorf("reading the CA file: %w", err))
 		}
 		c.RootCAs = x509.NewCertPool()
-		if !c.RootCAs.AppendCertsFromPEM(textfile.Decode(pem)) {
+		if !c.RootCAs.AppendCertsFromPEM(pem) {
 			return nil, explainNotPEM(t.CA, "truststore", fmt.Errorf("CA file %s holds no PEM certificate", t.CA))
 		}
 	}

@@ -65,3 +65,19 @@ func TestFilesSavedOnWindowsAreRead(t *testing.T) {
 		t.Errorf("the password is %q: %v", got, err)
 	}
 }
+
+func TestUTF16WithoutAByteOrderMarkIsNamed(t *testing.T) {
+	t.Parallel()
+	file := write(t, "p\x00w\x00")
+	errs := map[string]error{}
+	_, errs["configuration"] = config.Load(config.Options{File: file})
+	_, errs["password"] = config.Secret{File: file}.Read(t.Context())
+	_, errs["token"] = config.HTTP{TokenFile: file}.Token()
+	_, errs["CA"] = config.TLS{Mode: "verify-ca", CA: file}.Config("db")
+	_, errs["certificate"] = config.TLS{Mode: "required", Cert: file, Key: file}.Config("db")
+	for name, err := range errs {
+		if err == nil || !strings.Contains(err.Error(), file+" is UTF-16 without a byte order mark") {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}

@@ -6,9 +6,10 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/agnivade/levenshtein"
+
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/quote"
-	"outbox-relay/internal/support/spelling"
 	"outbox-relay/internal/table/rowid"
 )
 
@@ -81,7 +82,7 @@ func (c *problemCollector) addSimilarTopic(p *problem.Problem) {
 
 	closest, least := "", maxTypoDistance+1
 	for _, name := range written {
-		if d := spelling.Distance(strings.ToLower(name), strings.ToLower(p.Topic)); d < least {
+		if d := levenshtein.ComputeDistance(strings.ToLower(name), strings.ToLower(p.Topic)); d < least {
 			closest, least = name, d
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	"golang.org/x/term"
 
 	"outbox-relay/config"
 	"outbox-relay/internal/app"
@@ -180,11 +181,7 @@ func isColoured(w io.Writer) bool { return isTerminal(w) && os.Getenv("NO_COLOR"
 
 func isTerminal(w io.Writer) bool {
 	f, ok := w.(*os.File)
-	if !ok {
-		return false
-	}
-	info, err := f.Stat()
-	return err == nil && info.Mode()&os.ModeCharDevice != 0
+	return ok && term.IsTerminal(int(f.Fd()))
 }
 
 // writeLine writes one JSON object on a line.

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"golang.org/x/sys/unix"
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
@@ -237,7 +236,7 @@ func (e *checkpointEdit) replaceable() bool {
 
 func (e *checkpointEdit) apply(ctx context.Context, editor, stdoutEditor *edit.Editor) (err error) {
 	effects := e.effects()
-	if !e.yes && stdinIsTerminal() {
+	if !e.yes && isTerminal(os.Stdin) {
 		printEscaped(e.cli.err, e.headline("will be"))
 		printEscaped(e.cli.err, effects...)
 		if !confirm(ctx, e.cli.err) {
@@ -430,11 +429,6 @@ func printEscaped(w io.Writer, lines ...string) {
 	for _, line := range lines {
 		fmt.Fprintln(w, quote.Terminal(line))
 	}
-}
-
-func stdinIsTerminal() bool {
-	_, err := unix.IoctlGetWinsize(unix.Stdin, unix.TIOCGWINSZ)
-	return err == nil
 }
 
 // confirm asks on standard input. Anything but "y" or "yes" declines, as does the end of ctx.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -165,7 +166,7 @@ func (f *fixing) ShowSteps(steps problem.Steps) {
 }
 
 func (f *fixing) Confirm(ctx context.Context) (bool, error) {
-	if !f.yes && !stdinIsTerminal() {
+	if !f.yes && !isTerminal(os.Stdin) {
 		return false, usageError{errors.New("nothing was changed, because there is no terminal on which to ask for " +
 			"confirmation; add --yes")}
 	}
@@ -173,7 +174,7 @@ func (f *fixing) Confirm(ctx context.Context) (bool, error) {
 }
 
 func (f *fixing) AnswersNo(ctx context.Context, note, question string) bool {
-	if f.yes || !stdinIsTerminal() {
+	if f.yes || !isTerminal(os.Stdin) {
 		return false
 	}
 	printEscaped(f.err, display.ShortLines(note)...)

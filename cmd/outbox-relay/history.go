@@ -224,7 +224,7 @@ func (h *historyCommand) relayOf(source *inspect.Inspector) relayClient {
 func (h *historyCommand) approve(ctx context.Context) error {
 	switch {
 	case h.yes:
-	case !stdinIsTerminal():
+	case !isTerminal(os.Stdin):
 		return usageError{errors.New("nothing was published, because there is no terminal on which to ask for " +
 			"confirmation; add --yes")}
 	case !confirm(ctx, h.err):

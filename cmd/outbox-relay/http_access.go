@@ -72,7 +72,7 @@ var errOtherCertificate = errors.New("its certificate is not the one in http.tls
 // pinnedTLS returns client settings that accept only the first certificate in file. That needs no CA, and the
 // certificate need not name a loopback address.
 func pinnedTLS(file string) (*tls.Config, error) {
-	rest, err := textfile.Read(file)
+	rest, err := textfile.ReadText(file)
 	if err != nil {
 		return nil, fmt.Errorf("http.tls.cert: %w", err)
 	}

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"time"
 
@@ -225,7 +226,7 @@ func (v *verification) settle(
 	ctx context.Context, source *inspect.Inspector, r *verify.Report, published *int64, began time.Time,
 ) {
 	if published == nil && !v.yes {
-		if r.MarkableCount() == 0 || !stdinIsTerminal() {
+		if r.MarkableCount() == 0 || !isTerminal(os.Stdin) {
 			return
 		}
 		fmt.Fprintf(v.err, "Delivered rows to mark as published: %d.\n", r.MarkableCount())

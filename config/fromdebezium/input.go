@@ -79,7 +79,11 @@ func plainText(file []byte) ([]byte, error) {
 	if len(file) > textfile.Limit {
 		return nil, fmt.Errorf("the file is larger than the limit of %d MiB", textfile.Limit>>20)
 	}
-	return []byte(lineEnds.Replace(string(textfile.Decode(file)))), nil
+	text, err := textfile.Decode(file)
+	if err != nil {
+		return nil, fmt.Errorf("the file %w", err)
+	}
+	return []byte(lineEnds.Replace(string(text))), nil
 }
 
 // parse reads JSON with comments, YAML documents or Java properties into maps, lists and strings. Almost any text is

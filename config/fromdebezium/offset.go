@@ -36,7 +36,11 @@ type record struct {
 // readOffset finds the connector's offset in the response to GET /connectors/NAME/offsets, or in records of Connect's
 // offsets topic.
 func (t *translator) readOffset(file []byte) (offset, error) {
-	values, err := jsonValues(textfile.Decode(file))
+	file, err := textfile.Decode(file)
+	if err != nil {
+		return offset{}, fmt.Errorf("the offset %w", err)
+	}
+	values, err := jsonValues(file)
 	if err != nil {
 		return offset{}, fmt.Errorf("the offset %w", err)
 	}

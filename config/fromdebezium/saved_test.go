@@ -68,10 +68,23 @@ func TestEveryFormatAndEncodingTranslatesAlike(t *testing.T) {
 		strings.ReplaceAll(lines("%s = %s \n"), "ë", `\u00eb`),
 	} {
 		little, _ := unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().String(text)
-		big, _ := unicode.UTF16(unicode.BigEndian, unicode.IgnoreBOM).NewEncoder().String(text)
+		big, _ := unicode.UTF16(unicode.BigEndian, unicode.UseBOM).NewEncoder().String(text)
 		for _, saved := range []string{text, "\ufeff" + strings.ReplaceAll(text, "\n", "\r\n"), little, big} {
 			if got, _, err := translate(t, saved, ""); err != nil || got != want {
 				t.Errorf("%q: %v\n%s", saved, err, got)
+			}
+		}
+	}
+}
+
+func TestUTF16WithoutAByteOrderMarkIsNamed(t *testing.T) {
+	t.Parallel()
+	for _, unmarked := range [][]byte{[]byte("{\x00}\x00"), []byte("\x00{\x00}")} {
+		connector, worker, offset := with(), with(), with()
+		connector.Connector, worker.Worker, offset.Offset = unmarked, unmarked, unmarked
+		for i, in := range []fromdebezium.Input{connector, worker, offset} {
+			if _, err := in.Translate(); err == nil || !strings.Contains(err.Error(), "UTF-16 without a byte order mark") {
+				t.Errorf("%q as file %d: %v", unmarked, i, err)
 			}
 		}
 	}

@@ -21,8 +21,8 @@ type Written struct {
 func ReadWritten(cfg *config.Config) Written {
 	w := Written{cfg: cfg}
 	if info, err := os.Stat(cfg.File); err == nil && info.Mode().IsRegular() {
-		text, _ := textfile.Read(cfg.File) // Has falls back on the origins
-		_ = yaml.Unmarshal(textfile.Decode(text), &w.file)
+		text, _ := textfile.ReadText(cfg.File) // Has falls back on the origins
+		_ = yaml.Unmarshal(text, &w.file)
 	}
 	return w
 }

@@ -69,14 +69,14 @@ func (p profile) readFile(path string, depth int) error {
 	if depth > maxIncludeDepth {
 		return errors.New("the files include each other")
 	}
-	text, err := textfile.Read(path)
+	text, err := textfile.ReadText(path)
 	if err != nil {
 		return err
 	}
 
 	var within []string // the section, and then the open braces
 	var bareKey string  // the last name without a value, whose brace may be on the next line
-	for i, line := range lineEnd.Split(string(textfile.Decode(text)), -1) {
+	for i, line := range lineEnd.Split(string(text), -1) {
 		line = strings.TrimSpace(trailingComment.ReplaceAllString(line, ""))
 		include, section := includeLine.FindStringSubmatch(line), sectionLine.FindStringSubmatch(line)
 		key, value, isRelation := strings.Cut(line, "=")

@@ -28,8 +28,8 @@ import (
 const (
 	// maxComparedIDs limits the number of ids in the SQL statement of one comparison.
 	maxComparedIDs = 10_000
-	// maxUnusedPermits is the number of permits that may have no effect before fix handles the rows one at a time. Without a
-	// limit, fix would never end if the relay kept halting at a row that a permit lists.
+	// maxUnusedPermits is the number of permits that may have no effect before fix handles the rows one at a time.
+	// Without a limit, fix would never end if the relay kept halting at a row that a permit lists.
 	maxUnusedPermits = 2
 )
 

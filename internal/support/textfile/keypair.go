@@ -9,19 +9,19 @@ import (
 // ErrEncryptedKey is the error for a PEM key that needs a passphrase.
 var ErrEncryptedKey = errors.New("the key is encrypted")
 
-// KeyPair is tls.LoadX509KeyPair with the size limit of Read.
+// KeyPair is tls.LoadX509KeyPair for files that ReadText reads.
 func KeyPair(certFile, keyFile string) (tls.Certificate, error) {
-	cert, err := Read(certFile)
+	cert, err := ReadText(certFile)
 	if err != nil {
 		return tls.Certificate{}, err
 	}
-	key, err := Read(keyFile)
+	key, err := ReadText(keyFile)
 	if err != nil {
 		return tls.Certificate{}, err
 	}
 
-	pair, err := tls.X509KeyPair(Decode(cert), Decode(key))
-	if err != nil && bytes.Contains(Decode(key), []byte("ENCRYPTED")) { // in the label, or in the header Proc-Type
+	pair, err := tls.X509KeyPair(cert, key)
+	if err != nil && bytes.Contains(key, []byte("ENCRYPTED")) { // in the label, or in the header Proc-Type
 		err = ErrEncryptedKey
 	}
 	return pair, err

@@ -3,6 +3,7 @@ package textfile
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -35,22 +36,27 @@ func ReadUpTo(path string, limit int64) ([]byte, error) {
 	return text, err
 }
 
-// Decode converts UTF-16 to UTF-8 and drops a byte order mark. Without a mark, UTF-16 must begin with an ASCII
-// character. Other bytes are unchanged.
-func Decode(text []byte) []byte {
-	order := unicode.LittleEndian
-	switch {
-	case len(text) < 2:
-		return text
-	case text[0] == 0xff && text[1] == 0xfe, text[1] == 0:
-	case text[0] == 0xfe && text[1] == 0xff, text[0] == 0:
-		order = unicode.BigEndian
-	default:
-		return bytes.TrimPrefix(text, []byte("\ufeff"))
-	}
-	decoded, _, err := transform.Bytes(unicode.UTF16(order, unicode.UseBOM).NewDecoder(), text)
+// ReadText is Read followed by Decode. Its errors include the path.
+func ReadText(path string) ([]byte, error) {
+	text, err := Read(path)
 	if err != nil {
-		return text
+		return nil, err
 	}
-	return decoded
+	if text, err = Decode(text); err != nil {
+		return nil, fmt.Errorf("%s %w", path, err)
+	}
+	return text, nil
+}
+
+// ErrNotText is the error for a file with zero bytes. Its text lacks a subject, such as the file's name.
+var ErrNotText = errors.New("is UTF-16 without a byte order mark, or is not text; save it as UTF-8")
+
+// Decode drops a byte order mark, and converts UTF-16 that has one to UTF-8. Other bytes are unchanged. The error is
+// ErrNotText.
+func Decode(text []byte) ([]byte, error) {
+	text, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), text)
+	if err != nil || bytes.Contains(text, []byte{0}) {
+		return nil, ErrNotText
+	}
+	return text, nil
 }
