@@ -37,9 +37,6 @@ func (c *Conn) Close() error { return c.base().Abort() }
 // logOut is like Close, but between commands the server counts no aborted client.
 func (c *Conn) logOut() { c.base().Close() }
 
-// Idle blocks for d, or returns an error as soon as the connection ends. No statement may be running.
-func (c *Conn) Idle(ctx context.Context, d time.Duration) error { return c.base().Idle(ctx, d) }
-
 // Instance identifies the connection's server. Unlike Server.UUID, it tells a server from its copy.
 func (c *Conn) Instance(ctx context.Context) (string, error) { return c.base().Instance(ctx) }
 
@@ -52,12 +49,6 @@ func (c *Conn) Rows(ctx context.Context, timeout time.Duration, statement string
 // Query is like Rows, but returns only the first column of the first row, or "" if there is none.
 func (c *Conn) Query(ctx context.Context, timeout time.Duration, statement string) (string, error) {
 	return c.base().Query(ctx, timeout, statement)
-}
-
-// Select runs a query and returns its result. It waits at most first for the first response. The Result waits at most
-// timeout for each row.
-func (c *Conn) Select(ctx context.Context, first, timeout time.Duration, statement string) (*mysqlconn.Result, error) {
-	return c.base().Select(ctx, first, timeout, statement)
 }
 
 // Columns returns a table's current columns as a TABLE_MAP with full metadata would have them. There are none if the

@@ -36,17 +36,6 @@ func (t *Tour) Next(ctx context.Context) mysqlconn.Login {
 	return t.servers.Next(ctx)
 }
 
-// Try starts a new round and calls use for each server until one call returns nil. If none does, it returns all the
-// errors, joined. It returns ctx.Err() once ctx ends.
-func (t *Tour) Try(ctx context.Context, use func(mysqlconn.Login) error) error {
-	t.refusal = nil
-	err := t.servers.Try(ctx, use)
-	if err == nil {
-		t.Restart()
-	}
-	return err
-}
-
 // Fresh reports whether the next server starts a round, and how many rounds are complete by then.
 func (t *Tour) Fresh() (fresh bool, rounds int) { return t.servers.Fresh() }
 

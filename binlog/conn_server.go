@@ -33,7 +33,6 @@ type Server struct {
 	RowImage       string // @@global.binlog_row_image
 	RowMetadata    string // @@global.binlog_row_metadata
 	GTIDMode       string
-	ExpireSeconds  int64     // @@global.binlog_expire_logs_seconds; 0 = never
 	ReadOnly       bool      // clients cannot write: read_only, which super_read_only implies, or innodb_read_only
 	FoldCase       bool      // table names are case-insensitive: lower_case_table_names is not 0
 	Executed       *gtid.Set // all of the server's transactions
@@ -115,11 +114,11 @@ func (c *Conn) Server(address string) (*Server, error) {
 // readSettings reads the server's variables. Where MariaDB or MySQL 5.7 does not have one, it selects a substitute.
 func (c *Conn) readSettings(address string) (*Server, error) {
 	mode, sets := "@@global.gtid_mode", "@@global.gtid_executed, @@global.gtid_purged"
-	logging := "@@global.binlog_row_metadata, @@global.binlog_expire_logs_seconds"
+	logging := "@@global.binlog_row_metadata"
 	if c.mariaDB() {
 		mode, sets = "'ON'", "'', ''"
 	} else if c.mysql57() {
-		logging = "'NO_LOG', @@global.expire_logs_days * 86400"
+		logging = "'NO_LOG'"
 	}
 
 	if err := c.base().Socket().SetDeadline(time.Now().Add(queryTimeout)); err != nil {
@@ -154,7 +153,6 @@ func (c *Conn) readSettings(address string) (*Server, error) {
 		return nil, fmt.Errorf("reading the binlog settings of %s: %w", address, err)
 	}
 	s.RowMetadata = mysqlconn.Text(r, 0)
-	s.ExpireSeconds, _ = r.GetInt(0, 1)
 	return s, nil
 }
 

@@ -208,7 +208,6 @@ func (f *mariaDBFlavor) beginTx(ev *wire.Event) error {
 		return err
 	}
 	g.begun = !head.Standalone
-	g.ddl = head.DDL
 	g.originalTime = ev.ServerID == r.dump.server.id
 
 	i := f.ensureEntry(g.gtid.UUID)

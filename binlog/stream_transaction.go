@@ -18,7 +18,6 @@ type currentTx struct {
 	originalTime          bool          // commitMicros is from the original server, so it can reveal a reused GTID
 	resent                bool          // it was read before or changes nothing, so its events are skipped
 	begun                 bool          // BEGIN or XA START was seen
-	ddl                   bool          // MariaDB flags it as DDL; with begun it is a CREATE TABLE ... SELECT
 	hasExtraNumbers       bool          // it adds more than its GTID to the position; see flavor.extraNumbers
 	wroteOwn, wroteOthers bool          // it wrote to Options.Own; it wrote to another or an unknown table
 	changedNonOutbox      bool          // it changed a table that is not an outbox table; see Transaction.Alone
@@ -62,7 +61,7 @@ func commitTimeOf(h *event.GTID, headerSeconds uint32) int64 {
 func (g *currentTx) drop() {
 	g.rows.Reset()
 	g.updates = nil
-	g.open, g.resent, g.begun, g.ddl, g.hasExtraNumbers = false, false, false, false, false
+	g.open, g.resent, g.begun, g.hasExtraNumbers = false, false, false, false
 	g.wroteOwn, g.wroteOthers, g.changedNonOutbox = false, false, false
 	g.endStatement()
 }

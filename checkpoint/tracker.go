@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"slices"
 	"sync"
-	"unsafe"
 
 	"outbox-relay/binlog/gtid"
 )
@@ -69,8 +68,6 @@ type Tracker struct {
 
 	// records is the sum of outstanding over the ring.
 	records int
-	// extraRanges is the sum of len(moreRanges) over the ring.
-	extraRanges int
 
 	// gather is set by Gather.
 	gather bool
@@ -125,11 +122,7 @@ type coordinates struct {
 func (e *entry) done() bool  { return e.closed && e.outstanding == 0 }
 func (e *entry) empty() bool { return e.closed && !e.hasRecords && e.lost == nil && !e.fromSelect }
 
-const (
-	entryBytes = int(unsafe.Sizeof(entry{}))
-	rangeBytes = int(unsafe.Sizeof(gtid.Range{}))
-	minRing    = 64
-)
+const minRing = 64
 
 // Advance describes how far a call has moved the position, and what is still in flight.
 type Advance struct {
@@ -164,9 +157,6 @@ type Position struct {
 	OldestCommitMicros int64
 	// Records is the number of records announced and not acknowledged.
 	Records int
-	// HeldBytes estimates the memory of the entries in flight, and has nothing to do with held records. The ring itself
-	// may be up to twice as large as the peak of HeldBytes.
-	HeldBytes int
 }
 
 // NewTracker returns a Tracker that begins after start, which it copies.
@@ -201,7 +191,6 @@ func (t *Tracker) beginLocked(tx Transaction, own bool) uint64 {
 		coords: coordinates{tx.CommitMicros, tx.BinlogFile, tx.BinlogPosition, tx.Last}}
 	if len(tx.Ranges) > 1 {
 		e.moreRanges = slices.Clone(tx.Ranges[1:])
-		t.extraRanges += len(e.moreRanges)
 	}
 	return t.lastSeqLocked()
 }
@@ -300,12 +289,10 @@ func (t *Tracker) mergeLocked(to, from *entry) {
 
 	to.snapshot = from.snapshot
 	if !to.fromSelect {
-		t.extraRanges -= len(to.moreRanges) + len(from.moreRanges)
 		to.addRange(from.firstRange)
 		for _, r := range from.moreRanges {
 			to.addRange(r)
 		}
-		t.extraRanges += len(to.moreRanges)
 	}
 	to.coords = from.coords
 	to.ownSave = to.ownSave && from.ownSave
@@ -460,7 +447,6 @@ func (t *Tracker) advanceLocked() Advance {
 			t.snapshot = e.snapshot
 		} else {
 			e.applyTo(&t.doneSet)
-			t.extraRanges -= len(e.moreRanges)
 			t.lastDone, t.hasDone = e.coords, true
 			if e.hasRecords && t.observe != nil {
 				e.report(t.observe)
@@ -562,7 +548,6 @@ func (t *Tracker) positionLocked() Position {
 		Done: t.hasDone, LastCommitMicros: t.lastDone.commitMicros, Last: t.lastDone.id,
 		BinlogFile: t.lastDone.file, BinlogPosition: t.lastDone.position,
 		InFlight: t.count, Records: t.records,
-		HeldBytes: t.count*entryBytes + t.extraRanges*rangeBytes,
 	}
 	if t.gather { // count each of the merged transactions that has records
 		for i := range t.count {

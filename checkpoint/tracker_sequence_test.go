@@ -214,7 +214,7 @@ func TestTheRingKeepsItsOrderWhenItGrows(t *testing.T) {
 
 func TestHeldBytesCountEntriesAndTheirFurtherRanges(t *testing.T) {
 	t.Parallel()
-	held := func(words string) int { return runScript(t, words).Position().HeldBytes }
+	held := func(words string) int { return runScript(t, words).HeldBytes() }
 	entry, oneRange := held("record"), int(reflect.TypeFor[gtid.Range]().Size())
 	if entry <= oneRange {
 		t.Errorf("an entry takes %d bytes, although its first range takes %d", entry, oneRange)
@@ -227,7 +227,7 @@ func TestHeldBytesCountEntriesAndTheirFurtherRanges(t *testing.T) {
 
 	s := runScript(t, "record")
 	s.Skip(checkpoint.Transaction{Ranges: []gtid.Range{run(serverB, 1, 1), run(serverB, 3, 3), run(serverB, 5, 5)}})
-	if got, want := s.Position().HeldBytes, 2*entry+2*oneRange; got != want {
+	if got, want := s.HeldBytes(), 2*entry+2*oneRange; got != want {
 		t.Errorf("with two further ranges: %d bytes, want %d", got, want)
 	}
 }

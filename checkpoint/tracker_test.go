@@ -98,7 +98,7 @@ func TestTrackerMergesTransactionsWithoutRecords(t *testing.T) {
 	if p.InFlight != 2 || p.OldestCommitMicros != 1 {
 		t.Errorf("1000 transactions without records are %d entries, want 2 with the blocking one", p.InFlight)
 	}
-	if held := p.HeldBytes; held > 1000 {
+	if held := tr.HeldBytes(); held > 1000 {
 		t.Errorf("they hold %d bytes", held)
 	}
 	wantSet(t, p, new(gtid.Set))
@@ -122,14 +122,14 @@ func TestTrackerMergesAlternatingServersIntoFewRanges(t *testing.T) {
 	for n := int64(1); n <= 500; n++ {
 		tr.Skip(checkpoint.Transaction{Ranges: []gtid.Range{run(serverA, n+1, n+1), run(serverB, n, n)}})
 	}
-	if held := tr.Position().HeldBytes; held > 1000 {
+	if held := tr.HeldBytes(); held > 1000 {
 		t.Errorf("500 transactions of two servers hold %d bytes", held)
 	}
 	tr.Acked([]uint64{blocking})
 	p := tr.Position()
 	wantSet(t, p, setOf(run(serverA, 1, 501), run(serverB, 1, 500)))
-	if p.HeldBytes != 0 {
-		t.Errorf("an empty ring holds %d bytes", p.HeldBytes)
+	if tr.HeldBytes() != 0 {
+		t.Errorf("an empty ring holds %d bytes", tr.HeldBytes())
 	}
 }
 
@@ -376,8 +376,8 @@ func (x *randomRun) compare(t *testing.T, step int) {
 		t.Fatalf("step %d: %d entries for %d transactions in flight", step, p.InFlight, inFlight)
 	case done > 0 && p.LastCommitMicros != x.model.all[done-1].CommitMicros:
 		t.Fatalf("step %d: last commit %d, want %d", step, p.LastCommitMicros, x.model.all[done-1].CommitMicros)
-	case inFlight == 0 && p.HeldBytes != 0:
-		t.Fatalf("step %d: %d bytes held by an empty ring", step, p.HeldBytes)
+	case inFlight == 0 && x.tracker.HeldBytes() != 0:
+		t.Fatalf("step %d: %d bytes held by an empty ring", step, x.tracker.HeldBytes())
 	}
 }
 

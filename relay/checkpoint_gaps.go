@@ -3,7 +3,6 @@ package relay
 import (
 	"context"
 	"errors"
-	"log/slog"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -99,7 +98,6 @@ type openGaps struct {
 	tables     []string // those that have rules
 	history    *history
 	retired    *retiredTables
-	log        *slog.Logger
 	recordLoss func(loss.Loss)
 
 	gaps  atomic.Pointer[[]checkpoint.Gap] // immutable
@@ -108,7 +106,7 @@ type openGaps struct {
 
 func newOpenGaps(r *Relay, c *checkpoint.Checkpoint, retired *retiredTables) *openGaps {
 	g := &openGaps{
-		examiner: r.opts.Wiring.Gaps, tables: r.opts.Tables, history: r.history, retired: retired, log: r.log,
+		examiner: r.opts.Wiring.Gaps, tables: r.opts.Tables, history: r.history, retired: retired,
 		recordLoss: r.recordLoss,
 	}
 	g.gaps.Store(new(c.Gaps))

@@ -1,10 +1,8 @@
 package relay
 
 import (
-	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/problem/rowlist"
-	"outbox-relay/internal/problem/stored"
 )
 
 // A row that the poison policy or an operator discards never reaches Kafka. So that the row is not forgotten, the
@@ -26,7 +24,3 @@ func (s *saver) recordDroppedRow(poison *Poison) {
 
 	s.problems.RecordSkipped(found)
 }
-
-// DescribeSkipped returns the problem for one table's entry in Checkpoint.Skipped. The problem's commands do not
-// include the flags with which the relay was started, such as --config.
-func DescribeSkipped(n *rowlist.TableRows) problem.Problem { return stored.OfSkipped(n) }

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/stored"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/quote"
@@ -32,11 +31,6 @@ func (l *loader) checkBehindKafka(ctx context.Context, c *checkpoint.Checkpoint,
 			"code", string(found.Code), "detail", found.What)
 	}
 }
-
-// DescribeIncidents returns the problems in c.Incidents (such as a lost checkpoint or a restored server) and in
-// c.Filled (rows that were updated soon after their INSERT). Their commands do not include the flags with which the
-// relay was started, such as --config. c may be nil.
-func DescribeIncidents(c *checkpoint.Checkpoint) []problem.Problem { return stored.NonAlerting(c) }
 
 // describeStoredProblems adds the problems of the stored checkpoint, other than possible losses, to st and found.
 //

@@ -69,8 +69,6 @@ type Poison struct {
 	Position string
 	// Topic is the topic, if known. An invalid name is cut after 256 bytes.
 	Topic string
-	// Policy is the rule's poison policy. Empty means the global policy.
-	Policy string
 	// Err is the cause, or nil if Detail says everything.
 	Err error
 	// Subject is set for [ReasonSchemaMismatch].

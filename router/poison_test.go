@@ -83,7 +83,7 @@ func TestPoison(t *testing.T) {
 		if c.column != "" && !strings.Contains(p.Error(), ", column "+c.column+": ") {
 			t.Errorf("%s: %q does not name the column", c.name, p)
 		}
-		if p.Table != "app.t" || p.Rule != 0 || p.Policy != "skip" || p.Position != gtidText+"#5" {
+		if p.Table != "app.t" || p.Rule != 0 || p.Position != gtidText+"#5" {
 			t.Errorf("%s: incomplete: %+v", c.name, p)
 		}
 		if last := rec.Headers[len(rec.Headers)-1]; last.Key != router.PositionHeader || string(last.Value) != p.Position {
@@ -143,7 +143,7 @@ func TestUnmatchedRowIsFilledByTheLastRule(t *testing.T) {
 		})
 	}
 	p, rec := poisoned(t, plainTable(), plain("e", text("z")), rule("x", "skip"), rule("y", "skip"))
-	if p.Reason != router.ReasonUnmatched || p.Rule != -1 || p.Policy != "skip" || p.Position != gtidText+"#5" || p.Topic != "topic.y" {
+	if p.Reason != router.ReasonUnmatched || p.Rule != -1 || p.Position != gtidText+"#5" || p.Topic != "topic.y" {
 		t.Errorf("%+v", p)
 	}
 	if show(rec.Key) != `"key"` || show(rec.Value) != `"val"` || rec.Topic != "topic.y" {
@@ -151,7 +151,7 @@ func TestUnmatchedRowIsFilledByTheLastRule(t *testing.T) {
 	}
 	// Rules of different minds leave the row to the general policy, also when the row lacks the columns for a dead letter.
 	p, rec = poisoned(t, plainTable(), plain("e", text("z"), "v", absent), rule("x", "skip"), rule("y", "halt"))
-	if p.Reason != router.ReasonUnmatched || p.Policy != "" || rec.Value != nil {
+	if p.Reason != router.ReasonUnmatched || rec.Value != nil {
 		t.Errorf("%+v, value %s", p, show(rec.Value))
 	}
 }

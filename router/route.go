@@ -71,7 +71,7 @@ func (r *Router) Route(b *Binding, cells []event.Cell, tx Meta, rowIndex int, re
 		// The row may still become a dead letter, which needs a key and a value. The table's last rule renders them.
 		outcome = Unmatched
 		chosen = &b.rules[len(b.rules)-1]
-		w.poison = &Poison{Reason: ReasonUnmatched, Detail: unmatchedDetail, Rule: -1, Policy: b.policy}
+		w.poison = &Poison{Reason: ReasonUnmatched, Detail: unmatchedDetail, Rule: -1}
 	case w.poison != nil: // a condition of the chosen rule could not be evaluated
 		outcome = Rejected
 	case tx.Limit > 0:
@@ -133,7 +133,7 @@ func (w *writer) completePoison(chosen *boundRule, position []byte, rowIndex int
 		p.Topic = rec.Topic
 	}
 	if p.Reason != ReasonUnmatched {
-		p.Rule, p.Policy = chosen.index, chosen.policy
+		p.Rule = chosen.index
 	}
 	return p
 }

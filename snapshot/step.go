@@ -133,9 +133,6 @@ func (s *Step) say(rows int) {
 // Progress is what the snapshot comes to once the rows of the step are done. Call it after NextRow gave false.
 func (s *Step) Progress() *checkpoint.Snapshot { return s.progress }
 
-// Rows is how many rows were given.
-func (s *Step) Rows() int { return s.rows }
-
 // Base is the progress before the step. It is immutable and any goroutine's.
 func (s *Step) Base() *checkpoint.Snapshot { return s.base }
 

@@ -55,7 +55,7 @@ func BenchmarkParseTableMap(b *testing.B) {
 	tm, _ := benchFile(b)
 	b.ReportAllocs()
 	for b.Loop() {
-		if _, err := event.ParseTableMap(tm.body); err != nil {
+		if _, err := new(event.FormatDescription).ParseTableMap(tm.body); err != nil {
 			b.Fatal(err)
 		}
 	}
@@ -64,7 +64,7 @@ func BenchmarkParseTableMap(b *testing.B) {
 // BenchmarkRowWalk reads an event of 30 rows with 3 columns.
 func BenchmarkRowWalk(b *testing.B) {
 	tm, e := benchFile(b)
-	table, err := event.ParseTableMap(tm.body)
+	table, err := new(event.FormatDescription).ParseTableMap(tm.body)
 	if err != nil {
 		b.Fatal(err)
 	}

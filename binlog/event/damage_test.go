@@ -23,7 +23,7 @@ func truncate(t *testing.T, events []ev) {
 			err := error(nil)
 			switch e.Type {
 			case event.TypeTableMap:
-				_, err = event.ParseTableMap(b)
+				_, err = new(event.FormatDescription).ParseTableMap(b)
 				if err == nil { // cut between two metadata fields
 					continue
 				}
@@ -45,7 +45,7 @@ func truncate(t *testing.T, events []ev) {
 			}
 		}
 		if e.Type == event.TypeTableMap {
-			tm, err := event.ParseTableMap(e.body)
+			tm, err := new(event.FormatDescription).ParseTableMap(e.body)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -100,10 +100,9 @@ func parseAny(h event.Header, b []byte) {
 	case event.TypeHeartbeat, event.TypeHeartbeatV2:
 		event.ParseHeartbeat(h, b)
 	case event.TypeXID:
-		event.ParseXID(b)
 	case event.TypeTableMap:
 		event.TableMapName(b)
-		event.ParseTableMap(b)
+		new(event.FormatDescription).ParseTableMap(b)
 	}
 }
 
@@ -137,7 +136,7 @@ func FuzzRows(f *testing.F) {
 		}
 	}
 	f.Fuzz(func(t *testing.T, tableMap []byte, typ uint8, b []byte) {
-		tm, err := event.ParseTableMap(tableMap)
+		tm, err := new(event.FormatDescription).ParseTableMap(tableMap)
 		if err != nil {
 			return
 		}

@@ -43,12 +43,8 @@ func compareAll(t *testing.T, events []ev) {
 				string(q.StatusVars) != string(o.StatusVars) || string(q.Text) != string(o.Query) {
 				t.Errorf("QUERY %+v, %v, want %+v", q, err, o)
 			}
-		case *replication.XIDEvent:
-			if x, err := event.ParseXID(e.body); err != nil || x != o.XID {
-				t.Errorf("XID %d, %v, want %d", x, err, o.XID)
-			}
 		case *replication.TableMapEvent:
-			tm, err := event.ParseTableMap(e.body)
+			tm, err := new(event.FormatDescription).ParseTableMap(e.body)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -35,14 +35,10 @@ const (
 type Flags uint16
 
 const (
-	FlagInUse       Flags = 0x0001 // the file was not closed; cleared by the server when it sends
-	FlagThread      Flags = 0x0004 // the statement depends on the connection (temporary tables)
-	FlagSuppressUse Flags = 0x0008
-	FlagArtificial  Flags = 0x0020 // made by the server for this stream, not in the file
-	FlagRelayLog    Flags = 0x0040
-	FlagIgnorable   Flags = 0x0080 // a reader that does not know the type may skip the event
-	FlagNoFilter    Flags = 0x0100
-	FlagMTSIsolate  Flags = 0x0200
+	FlagInUse      Flags = 0x0001 // the file was not closed; cleared by the server when it sends
+	FlagArtificial Flags = 0x0020 // made by the server for this stream, not in the file
+	FlagRelayLog   Flags = 0x0040
+	FlagIgnorable  Flags = 0x0080 // a reader that does not know the type may skip the event
 )
 
 // Header is the head of every event:

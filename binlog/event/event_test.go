@@ -104,13 +104,6 @@ func TestSmallEvents(t *testing.T) {
 	if _, err := event.ParseRotate(make([]byte, 8)); !errors.Is(err, event.ErrMalformed) {
 		t.Errorf("ROTATE without a file: %v", err)
 	}
-	x, err := event.ParseXID(unhex(t, "0807060504030201"))
-	if err != nil || x != 0x0102030405060708 {
-		t.Errorf("XID: %x, %v", x, err)
-	}
-	if _, err := event.ParseXID(make([]byte, 7)); !errors.Is(err, event.ErrMalformed) {
-		t.Errorf("short XID: %v", err)
-	}
 	in, err := event.ParseIncident(unhex(t, "0100 04 6c6f7374"))
 	if err != nil || in.Number != 1 || string(in.Message) != "lost" {
 		t.Errorf("INCIDENT: %+v, %v", in, err)
@@ -246,7 +239,7 @@ func TestHotPathsDoNotAllocate(t *testing.T) {
 				q.UpdatedSchemas(schemas)
 			}
 		case event.TypeTableMap:
-			tm, err := event.ParseTableMap(e.body)
+			tm, err := new(event.FormatDescription).ParseTableMap(e.body)
 			if err != nil {
 				t.Fatal(err)
 			}

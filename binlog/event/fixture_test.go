@@ -99,7 +99,7 @@ func describe(t testing.TB, e ev, tables map[uint64]*event.Table, tags *event.Ta
 		schemas, state := q.UpdatedSchemas(nil)
 		return fmt.Sprintf("QUERY %d %q schemas %s %d", event.Classify(q.Text), q.Text[:min(len(q.Text), 60)], bytes.Join(schemas, []byte(",")), state)
 	case event.TypeTableMap:
-		tm, err := event.ParseTableMap(e.body)
+		tm, err := new(event.FormatDescription).ParseTableMap(e.body)
 		fail(err)
 		tables[tm.ID] = tm
 		return fmt.Sprintf("TABLE_MAP %s.%s %d", tm.Schema, tm.Name, len(tm.Columns))
@@ -160,8 +160,8 @@ func describeRows(t testing.TB, e ev, tables map[uint64]*event.Table) string {
 	if rows.Err() != nil {
 		t.Fatal(rows.Err())
 	}
-	if rows.Offset() != len(e.body)-h.Offset || rows.Count() != images {
-		t.Errorf("walked %d bytes of %d, %d images of %d", rows.Offset(), len(e.body)-h.Offset, rows.Count(), images)
+	if rows.Offset() != len(e.body)-h.Offset {
+		t.Errorf("walked %d bytes of %d in %d images", rows.Offset(), len(e.body)-h.Offset, images)
 	}
 	fmt.Fprintf(&s, " %d images", images)
 	return s.String()

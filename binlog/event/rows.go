@@ -256,8 +256,5 @@ func (r *Rows) fail(column int) bool {
 // Err returns the error that ended the iteration, or nil.
 func (r *Rows) Err() error { return r.err }
 
-// Count returns the number of images read since Reset.
-func (r *Rows) Count() int { return r.count }
-
 // Offset returns the distance in bytes from the first row to the next one that Next reads.
 func (r *Rows) Offset() int { return r.all - len(r.rest) }

@@ -58,11 +58,8 @@ var errTableMapHead = malformed(TypeTableMap, "names are cut off or not terminat
 //	the head of TableMapName · lenenc column count · one type byte per column · lenenc length, type metadata ·
 //	bitmap of the nullable columns · optional metadata: `u8 field, lenenc length, value` to the end
 //
-// It assumes MySQL 8.0.22 or later; FormatDescription.ParseTableMap reads every version.
-func ParseTableMap(b []byte) (*Table, error) { return FormatDescription{}.ParseTableMap(b) }
-
-// ParseTableMap reads a TABLE_MAP of the file that fd describes. Before MySQL 8.0.22 a YEAR column has no sign bit,
-// which moves the bits of all later columns.
+// fd is that of the event's file. Before MySQL 8.0.22 a YEAR column has no sign bit, which moves the bits of all later
+// columns. The zero FormatDescription assumes a later version.
 func (fd FormatDescription) ParseTableMap(b []byte) (*Table, error) {
 	var patch int
 	_, err := fmt.Sscanf(fd.ServerVersion, "8.0.%d", &patch)

@@ -32,7 +32,7 @@ func tableMapOf(t testing.TB, name string) []byte {
 // charsets.
 func TestTableMapWithFullMetadata(t *testing.T) {
 	t.Parallel()
-	got, err := event.ParseTableMap(tableMapOf(t, "g1.s"))
+	got, err := new(event.FormatDescription).ParseTableMap(tableMapOf(t, "g1.s"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -84,7 +84,7 @@ func TestTableMapMetadata(t *testing.T) {
 		{"primary key with prefix, unknown field", "02 0f0f 04 0a00 1400 00 | 09 04 01 05 00 00 | 63 02 ffff", columns{
 			v(event.Column{Type: event.ColumnVarchar, Meta: 10, PrimaryKey: true}), v(event.Column{Type: event.ColumnVarchar, Meta: 20, PrimaryKey: true})}, true},
 	} {
-		got, err := event.ParseTableMap(unhex(t, head+c.body))
+		got, err := new(event.FormatDescription).ParseTableMap(unhex(t, head+c.body))
 		if err != nil {
 			t.Errorf("%s: %v", c.name, err)
 			continue
@@ -135,7 +135,7 @@ func TestTableMapRefuses(t *testing.T) {
 		"table not terminated":              "010203040506 0100 01 61 00 01 62 01 00 00",
 		"schema longer than the body":       "010203040506 0100 ff 61 00 01 62 00 00 00",
 	} {
-		if got, err := event.ParseTableMap(unhex(t, body)); !errors.Is(err, event.ErrMalformed) {
+		if got, err := new(event.FormatDescription).ParseTableMap(unhex(t, body)); !errors.Is(err, event.ErrMalformed) {
 			t.Errorf("%s: %+v, %v", name, got, err)
 		}
 	}

@@ -181,13 +181,3 @@ func (p *xaParser) number() (uint32, bool) {
 	}
 	return uint32(v), p.at > from
 }
-
-// ParseXID reads the body of a XID event: 0 u64 number of the storage engine's transaction. The event commits its
-// transaction.
-func ParseXID(b []byte) (uint64, error) {
-	c := cursor{b: b}
-	if x := c.u64(); !c.bad {
-		return x, nil
-	}
-	return 0, malformed(TypeXID, "%d bytes are too few", len(b))
-}

@@ -7,13 +7,6 @@ import (
 	"outbox-relay/binlog/value/scalar"
 )
 
-// AppendDebezium appends the text of doc as Debezium 3.6's MySQL connector writes it from the binlog: no spaces,
-// doubles as Java prints them but with exponents expanded, \u00XX with upper-case digits, times without trailing zeros,
-// and opaque values as bare base64. An empty doc is `{}`. On an error it returns dst unchanged.
-//
-// Negative times, and minutes in years after 2519, are as wrong as Debezium's; see [writer.debeziumTemporal].
-func AppendDebezium(dst, doc []byte) ([]byte, error) { return appendDebezium(dst, doc, nil) }
-
 func appendDebezium(dst, doc []byte, known *shapes) ([]byte, error) {
 	if len(doc) == 0 {
 		return append(dst, "{}"...), nil

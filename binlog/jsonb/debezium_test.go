@@ -44,16 +44,16 @@ func TestDebeziumText(t *testing.T) {
 		{"time below zero with a fraction", clock(true, 838, 59, 58, 500000), `"839:0-60:0-59.00000-5"`},
 		{"binary", doc(0x0f, []byte{15, 3, 0, 0xff, 0x10}), `"AP8Q"`},
 	} {
-		got, err := jsonb.AppendDebezium(nil, c.doc)
+		got, err := new(jsonb.Printer).AppendDebezium(nil, c.doc)
 		if err != nil || string(got) != c.want {
 			t.Errorf("%s: %s, %v, want %s", c.name, got, err, c.want)
 		}
 	}
-	smallest, err := jsonb.AppendDebezium([]byte("x"), double(5e-324))
+	smallest, err := new(jsonb.Printer).AppendDebezium([]byte("x"), double(5e-324))
 	if err != nil || len(smallest) != 1+2+1074 || !strings.HasSuffix(string(smallest), "5625") {
 		t.Errorf("smallest double: %d bytes, %v", len(smallest), err)
 	}
-	if got, err := jsonb.AppendDebezium([]byte("x"), []byte{0x0b, 1}); err == nil || string(got) != "x" {
+	if got, err := new(jsonb.Printer).AppendDebezium([]byte("x"), []byte{0x0b, 1}); err == nil || string(got) != "x" {
 		t.Errorf("a damaged document gave %q, %v", got, err)
 	}
 }

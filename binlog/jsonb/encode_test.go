@@ -124,7 +124,7 @@ func TestTypesThatTheTextDoesNotTell(t *testing.T) {
 		if got, err := jsonb.Append(nil, doc); err != nil || string(got) != text {
 			t.Errorf("%v: the text came back as %s, %v", c.types, got, err)
 		}
-		if got, err := jsonb.AppendDebezium(nil, doc); err != nil || string(got) != c.want {
+		if got, err := new(jsonb.Printer).AppendDebezium(nil, doc); err != nil || string(got) != c.want {
 			t.Errorf("%v: got  %s, %v\nwant %s", c.types, got, err, c.want)
 		}
 	}

@@ -60,7 +60,11 @@ func (p *Printer) Append(dst, doc []byte) ([]byte, error) {
 	return appendText(dst, doc, p.server)
 }
 
-// AppendDebezium is like the function [AppendDebezium].
+// AppendDebezium appends the text of doc as Debezium 3.6's MySQL connector writes it from the binlog: no spaces,
+// doubles as Java prints them but with exponents expanded, \u00XX with upper-case digits, times without trailing zeros,
+// and opaque values as bare base64. An empty doc is `{}`. On an error it returns dst unchanged.
+//
+// Negative times, and minutes in years after 2519, are as wrong as Debezium's; see [writer.debeziumTemporal].
 func (p *Printer) AppendDebezium(dst, doc []byte) ([]byte, error) {
 	if p.debezium == nil {
 		p.debezium = new(shapes)

@@ -165,7 +165,7 @@ func TestPrinterRemembersAndWritesTheSame(t *testing.T) {
 			}
 			for _, c := range []struct {
 				function, printer func(dst, doc []byte) ([]byte, error)
-			}{{jsonb.Append, p.Append}, {jsonb.AppendDebezium, p.AppendDebezium}} {
+			}{{jsonb.Append, p.Append}, {new(jsonb.Printer).AppendDebezium, p.AppendDebezium}} {
 				want, err := c.function([]byte("kept "), doc)
 				if err != nil {
 					t.Fatal(err)
@@ -243,7 +243,7 @@ func TestPrinterWritesPlainValuesTheSame(t *testing.T) {
 			}
 			for _, c := range []struct {
 				function, printer func(dst, doc []byte) ([]byte, error)
-			}{{jsonb.Append, p.Append}, {jsonb.AppendDebezium, p.AppendDebezium}} {
+			}{{jsonb.Append, p.Append}, {new(jsonb.Printer).AppendDebezium, p.AppendDebezium}} {
 				want, wantErr := c.function(nil, doc)
 				for _, room := range []int{0, len(want), random.IntN(len(want) + 200), 1 << 15} {
 					got, err := c.printer(make([]byte, 0, room), doc)

@@ -15,7 +15,9 @@ func TestAVerbatimDocumentPrintsLikeAnEncodedOne(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, format := range []func(dst, doc []byte) ([]byte, error){jsonb.Append, jsonb.AppendDebezium, root} {
+		for _, format := range []func(dst, doc []byte) ([]byte, error){
+			jsonb.Append, new(jsonb.Printer).AppendDebezium, root,
+		} {
 			want, _ := format(nil, encoded)
 			got, err := format(nil, jsonb.Verbatim(nil, []byte(text)))
 			if err != nil || !bytes.Equal(got, want) {
@@ -23,7 +25,7 @@ func TestAVerbatimDocumentPrintsLikeAnEncodedOne(t *testing.T) {
 			}
 		}
 	}
-	if got, err := jsonb.AppendDebezium(nil, jsonb.Verbatim(nil, []byte("{"))); err == nil {
+	if got, err := new(jsonb.Printer).AppendDebezium(nil, jsonb.Verbatim(nil, []byte("{"))); err == nil {
 		t.Errorf("invalid text is printed as %s", got)
 	}
 }

@@ -81,7 +81,7 @@ func compareParsers(t *testing.T, events []ev) {
 			t.Fatal(err)
 		}
 		if e.Type == event.TypeTableMap {
-			tm, err := event.ParseTableMap(e.body)
+			tm, err := new(event.FormatDescription).ParseTableMap(e.body)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -184,7 +184,7 @@ func BenchmarkOutboxRows(b *testing.B) {
 	}
 	b.Run("relay", func(b *testing.B) {
 		b.ReportAllocs()
-		table, err := event.ParseTableMap(tm.body)
+		table, err := new(event.FormatDescription).ParseTableMap(tm.body)
 		if err != nil {
 			b.Fatal(err)
 		}

@@ -182,7 +182,7 @@ func images(t testing.TB, events []ev, database string) map[string][]image {
 	for _, e := range events {
 		switch e.Type {
 		case event.TypeTableMap:
-			tm, err := event.ParseTableMap(e.body)
+			tm, err := new(event.FormatDescription).ParseTableMap(e.body)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -27,20 +27,6 @@ func preferredConfigs() map[string]string {
 
 func minimalConfigs() map[string]string { return map[string]string{"cleanup.policy": "compact"} }
 
-// EnsureTopic checks the topic and creates it if it is missing. It blocks for the network. Its error is a
-// *checkpoint.Error or that of ctx.
-func EnsureTopic(ctx context.Context, o Options) error {
-	if err := o.complete(); err != nil {
-		return err
-	}
-	c := newCluster(ctx, &o)
-	defer c.disconnect()
-	if _, err := c.ensure(ctx); err != nil {
-		return failed(ctx, "opening checkpoint", &o, err)
-	}
-	return nil
-}
-
 // ensure creates the topic if it is missing, waits for its leader and checks its settings.
 func (c *cluster) ensure(ctx context.Context) (l leader, err error) {
 	err = c.retry(ctx, func() (err error) {

@@ -74,7 +74,7 @@ func describe(ctx context.Context, o *Options) (txn.Last, error) {
 	defer id.Close()
 	ctx, cancel := context.WithTimeout(ctx, o.Timeout)
 	defer cancel()
-	return txn.Describe(ctx, id)
+	return id.Describe(ctx)
 }
 
 func (c *cluster) findCoordinator(ctx context.Context) error {

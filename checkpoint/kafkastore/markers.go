@@ -24,7 +24,7 @@ func (s *Store) lastTransaction(ctx context.Context) (last txn.Last, err error) 
 		return last, nil
 	}
 	err = s.withCoordinator(ctx, func(ctx context.Context) (err error) {
-		last, err = txn.Describe(ctx, s.id)
+		last, err = s.id.Describe(ctx)
 		return err
 	})
 	if err != nil || !last.DropsMarkers {
@@ -105,7 +105,7 @@ func (s *Store) repairRows(ctx context.Context) error {
 
 // commitAgain commits an empty transaction on the partitions and waits for its markers.
 func (s *Store) commitAgain(ctx context.Context, partitions map[string][]int32) error {
-	err := s.withTimeout(ctx, func(ctx context.Context) error { return txn.Recommit(ctx, s.id, partitions) })
+	err := s.withTimeout(ctx, func(ctx context.Context) error { return s.id.Recommit(ctx, partitions) })
 	if err != nil {
 		return err
 	}

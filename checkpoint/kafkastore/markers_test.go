@@ -62,7 +62,7 @@ func TestLoadAfterLostMarkers(t *testing.T) {
 				wantCheckpoint, wantRows, wantWarnings = 2, 1, 0
 			}
 			if outcome == "committed, and a load failed" {
-				_, _, err := txn.TakeOver(ctx, second.Coordinator())
+				_, _, err := second.Coordinator().TakeOver(ctx)
 				noError(t, err)
 			}
 
@@ -102,7 +102,7 @@ func loadWithHiddenRow(t *testing.T, k *sandbox.Kafka, broker *sarama.Broker, ho
 
 	switch how {
 	case "after a start that failed":
-		_, err := open(t, o).Coordinator().Fence(ctx)
+		_, _, err := open(t, o).Coordinator().TakeOver(ctx)
 		noError(t, err)
 	case "without the Read ACL":
 		noError(t, k.Grant(

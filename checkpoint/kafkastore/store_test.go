@@ -17,6 +17,7 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/checkpoint/kafkastore"
 	"outbox-relay/checkpoint/storetest"
+	"outbox-relay/internal/kafka/admin"
 	"outbox-relay/internal/kafka/conn"
 	"outbox-relay/internal/testkit/sandbox"
 )
@@ -108,7 +109,7 @@ func TestRemove(t *testing.T) {
 	stranger := options(k, unique())
 	newWriter(t, k, stranger.Name, o.Topic).commit(o.Name, []byte("{damaged"))
 	// A commit returns before its marker is written, and only a fence of the same ID waits for that.
-	if _, err := open(t, stranger).Coordinator().Fence(t.Context()); err != nil {
+	if _, _, err := open(t, stranger).Coordinator().TakeOver(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := open(t, o).Load(t.Context()); !errors.Is(err, checkpoint.ErrDamaged) {
@@ -192,7 +193,8 @@ func TestRights(t *testing.T) {
 	o := options(k, unique())
 	o.Conn.SASL = conn.SASL{Mechanism: "plain", User: "relay", Secret: func(context.Context) (string, error) { return "relay", nil }}
 	s := open(t, o)
-	allow := kafkastore.AllowCommands(o.Brokers[0], "relay", o.Topic, o.Name)
+	commands := admin.Commands{Brokers: o.Brokers[0], User: "relay"}
+	allow := []string{commands.Allow(admin.CheckpointTopic(o.Topic)), commands.Allow(admin.Transactions(o.Name))}
 	for i := range allow {
 		allow[i] = withSettings(allow[i], "--add")
 	}
@@ -207,7 +209,7 @@ func TestRights(t *testing.T) {
 	}
 	wantHint(t, s.Save(t.Context(), numbered(o.Name, 1)), checkpoint.ErrUnfit,
 		"does not exist, and the user may not create it",
-		withSettings(kafkastore.CreateCommand(o.Brokers[0], o.Topic), "--create"), allow[0])
+		withSettings(kafkastore.CreateCommand(commands, o.Topic), "--create"), allow[0])
 	grant(t, k, allow[0])
 	for n := range uint64(3) {
 		if err := s.Save(t.Context(), numbered(o.Name, n)); err != nil {

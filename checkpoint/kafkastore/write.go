@@ -28,7 +28,7 @@ type writer struct {
 // fence takes over the transactional.id.
 func (s *Store) fence(ctx context.Context) error {
 	return s.withCoordinator(ctx, func(ctx context.Context) error {
-		p, committed, err := txn.TakeOver(ctx, s.id)
+		p, committed, err := s.id.TakeOver(ctx)
 		s.lastCommitted = committed
 		if err == nil {
 			s.begin(p)

@@ -14,6 +14,7 @@ import (
 	"outbox-relay/internal/app/edit"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/rowlist"
+	"outbox-relay/internal/problem/stored"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/relay"
 )
@@ -53,8 +54,7 @@ sources: [{name: a, address: "127.0.0.1:1"}, {name: b, address: "127.0.0.1:2"}]
 `, nothingListens))
 	owner := relayName(t) + "-b"
 	c := withEveryList(owner)
-	problems := append(relay.DescribeIncidents(c), relay.DescribeSkipped(&c.Skipped[0]),
-		problem.Problem{ID: "5e1ec7ed", Code: problem.TableRenamed})
+	problems := append(stored.SessionProblems(c), problem.Problem{ID: "5e1ec7ed", Code: problem.TableRenamed})
 
 	routes := http.NewServeMux()
 	routes.HandleFunc("GET /status", func(w http.ResponseWriter, _ *http.Request) {

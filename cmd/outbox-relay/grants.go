@@ -68,8 +68,8 @@ Exit codes: 0 success, 64 usage error, 78 configuration error.`,
 
 // rights are what the accounts of a configuration need.
 type rights struct {
-	MySQL []account       `json:"mysql,omitempty"`
-	Kafka []preflight.ACL `json:"kafka,omitempty"`
+	MySQL []account   `json:"mysql,omitempty"`
+	Kafka []admin.ACL `json:"kafka,omitempty"`
 	// KafkaCommands grant the ACLs on this kind of cluster.
 	KafkaCommands []kafkaGrant `json:"kafka_commands,omitempty"`
 }
@@ -122,14 +122,14 @@ func (r *rights) add(cfg *config.Config) {
 func (r *rights) addKafka(cfg *config.Config) {
 	commands := setup.KafkaCommands(cfg)
 	for _, a := range setup.KafkaACLs(cfg) {
-		same := func(b preflight.ACL) bool {
+		same := func(b admin.ACL) bool {
 			return b.Resource == a.Resource && b.Name == a.Name && b.Prefixed == a.Prefixed &&
 				slices.Equal(b.Operations, a.Operations)
 		}
 		if !slices.ContainsFunc(r.Kafka, same) {
 			r.Kafka = append(r.Kafka, a)
 		}
-		g := kafkaGrant{Command: commands.Allow(admin.ACL(a)), Why: a.Why, Optional: admin.ACL(a).Optional()}
+		g := kafkaGrant{Command: commands.Allow(a), Why: a.Why, Optional: a.Optional()}
 		g.allGroups = a.Resource == admin.Group && a.Name == admin.AnyName
 		if commands.IAM {
 			g.Why = "the policy of the relay " + cfg.Name

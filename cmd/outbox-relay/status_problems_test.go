@@ -18,6 +18,7 @@ import (
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/problem/rowlist"
+	"outbox-relay/internal/problem/stored"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay"
 	"outbox-relay/relay/httpd"
@@ -144,7 +145,7 @@ func TestPrintedCommandsLeadToTheirRelay(t *testing.T) {
 	rows := []loss.Rows{notice.Rows()}
 	for _, p := range []problem.Problem{
 		relay.DescribeUpdated(notice, advisedRun.CompleteAdvice).Problem(),
-		relay.DescribeSkipped(notice).Completed(advisedRun.CompleteAdvice),
+		stored.OfSkipped(notice).Completed(advisedRun.CompleteAdvice),
 		relay.DescribeLoss(loss.Loss{ID: "1", Reason: loss.Audit, Rows: rows}, advisedRun.CompleteAdvice).Problem(),
 		relay.DescribeLoss(loss.Loss{ID: "2", Rewind: time.Now()}, advisedRun.CompleteAdvice).Problem(),
 		problem.New("", "", problem.RepublishStep(""), problem.GrantsStep()).Completed(advisedRun.CompleteAdvice),

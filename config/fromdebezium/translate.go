@@ -36,12 +36,6 @@ type Result struct {
 	Notes []string
 }
 
-// Translate is Input.Translate for a connector whose worker is not known. storedOffset is nil for none.
-func Translate(connector, storedOffset []byte) (yaml []byte, losses []Loss, err error) {
-	r, err := Input{Connector: connector, Offset: storedOffset}.Translate()
-	return r.YAML, r.Losses, err
-}
-
 // Translate returns the relay's configuration. An error means that there is nothing to translate.
 func (in Input) Translate() (Result, error) {
 	t, err := newTranslator(in)

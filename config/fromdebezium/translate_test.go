@@ -42,11 +42,11 @@ func translate(t *testing.T, text, offset string) (yaml string, losses []string,
 	if offset != "" {
 		stored = []byte(offset)
 	}
-	out, list, err := fromdebezium.Translate([]byte(text), stored)
-	for _, l := range list {
+	r, err := fromdebezium.Input{Connector: []byte(text), Offset: stored}.Translate()
+	for _, l := range r.Losses {
 		losses = append(losses, l.Key+": "+l.Text)
 	}
-	return string(out), losses, err
+	return string(r.YAML), losses, err
 }
 
 func load(t *testing.T, yaml string, env ...string) (*config.Config, error) {

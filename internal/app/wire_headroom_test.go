@@ -26,6 +26,8 @@ func TestTheHeadroomIsFoundWithoutTheReadersLogin(t *testing.T) {
 	login.Address = m.Addr()
 	server, err := binlog.Inspect(t.Context(), login)
 	sandbox.Require(t, err)
+	var retention int64
+	sandbox.Require(t, m.DB(t, "").QueryRow("SELECT @@global.binlog_expire_logs_seconds").Scan(&retention))
 	var file string
 	sandbox.Require(t, m.DB(t, "").QueryRow("SHOW BINARY LOGS").Scan(&file, new(any), new(any)))
 
@@ -39,7 +41,7 @@ func TestTheHeadroomIsFoundWithoutTheReadersLogin(t *testing.T) {
 		"a first checkpoint":        {binlog.Place{}, -1},
 	} {
 		kept, err := headroomFinder{cfg}.find(t.Context(), mysqlconn.Login{}, c.at)
-		if err != nil || kept.Before != c.before || int64(kept.Retention.Seconds()) != server.ExpireSeconds {
+		if err != nil || kept.Before != c.before || int64(kept.Retention.Seconds()) != retention {
 			t.Errorf("%s: got %+v, %v", name, kept, err)
 		}
 	}

@@ -36,7 +36,7 @@ func TestCleanStopLeavesNoCommitToWaitFor(t *testing.T) {
 
 			deadline := ctxTimeout(t, patience)
 			for { // the stop does not wait long for the coordinator
-				last, err := txn.Describe(ctxTimeout(t, patience), next)
+				last, err := next.Describe(ctxTimeout(t, patience))
 				mustDo(t, err)
 				if !last.DropsMarkers {
 					t.Skip("the broker is older than Kafka 4.3")

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/IBM/sarama"
@@ -355,12 +354,6 @@ func (s *settings) explainNoProducerID(addr string, err error) error {
 	}
 	return problem.Wrap(fmt.Errorf("the Kafka broker at %s returned no producer id: %v", addr, err),
 		problem.Do("wait until it has started, or see its log"))
-}
-
-// AllowProducerCommand returns the shell command that lets a user obtain a producer id. The Write ACL on any topic
-// implies that permission.
-func AllowProducerCommand(brokers []string, user string) string {
-	return admin.Commands{Brokers: strings.Join(brokers, ","), User: user}.Allow(admin.ProducerID())
 }
 
 // producerIDSteps returns the steps for a user who is denied a producer id. The usual cause is that the user may not

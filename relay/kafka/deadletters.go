@@ -49,8 +49,6 @@ type Letter struct {
 	Partition int32
 	Offset    int64
 	Time      time.Time
-	// Done is set if the dead letter is before the stored redrive offset.
-	Done bool
 	// Record has the key, value, headers and timestamp. Its Topic is the dead-letter topic.
 	Record *router.Record
 }
@@ -189,7 +187,6 @@ func (l *Letters) readRange(
 	fail := func(err error) error {
 		return fmt.Errorf("reading the dead letters of topic %s, partition %d: %w", l.topic, partition, err)
 	}
-	done := l.done[partition]
 	log := fetcher{client: l.client, topic: l.topic, partition: partition, next: from}
 	deadline := time.Now().Add(lettersIdleTimeout)
 	for log.next < end {
@@ -207,7 +204,7 @@ func (l *Letters) readRange(
 			end = min(end, stable)
 		}
 		for _, m := range messages {
-			x := Letter{Partition: partition, Offset: m.Offset, Time: m.Timestamp, Done: m.Offset < done, Record: recordOf(m)}
+			x := Letter{Partition: partition, Offset: m.Offset, Time: m.Timestamp, Record: recordOf(m)}
 			if err := receive(x); err != nil {
 				return err
 			}

@@ -131,3 +131,10 @@ func (p *Publisher) Age(topic string, d time.Duration) {
 	t := p.topics[topic]
 	t.metaAt, t.limitsAt = t.metaAt.Add(-d), t.limitsAt.Add(-d)
 }
+
+// HaltedRecords counts the records in halted partitions: the poison records and everything after them.
+func (p *Publisher) HaltedRecords() int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.haltedRecords
+}

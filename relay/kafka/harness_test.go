@@ -142,7 +142,7 @@ func (h *harness) drain(limit time.Duration) {
 		h.t.Fatalf("draining: %v; %+v", err, h.p.Stats())
 	}
 	s := h.p.Stats()
-	if len(s.Halted) > 0 && !h.halted || s.InFlightRecords != s.HeldRecords {
+	if len(s.Halted) > 0 && !h.halted || s.InFlightRecords != h.p.HaltedRecords() {
 		h.t.Fatalf("drained, halted %v: %+v", s.Halted, s)
 	}
 }

@@ -53,8 +53,6 @@ type TopicInspection struct {
 	MinInSync       int
 	MaxMessageBytes int
 	CleanupPolicy   string
-	// TimestampType is CreateTime or LogAppendTime.
-	TimestampType string
 	// UncleanElection is set if a replica that lacks acknowledged records may become the leader.
 	UncleanElection bool
 }
@@ -278,8 +276,6 @@ func (in *Inspection) readConfigs(l *conn.Link) {
 				t.UncleanElection = e.Value == "true"
 			case "cleanup.policy":
 				t.CleanupPolicy = e.Value
-			case "message.timestamp.type":
-				t.TimestampType = e.Value
 			}
 		}
 	}

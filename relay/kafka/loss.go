@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"outbox-relay/internal/kafka/conn"
-	"outbox-relay/internal/kafka/txn"
 	"outbox-relay/internal/problem/loss"
 )
 
@@ -53,7 +52,7 @@ func (p *Publisher) collectLossesLocked() {
 	if p.txn == nil {
 		return
 	}
-	if topics := txn.TakeLost(p.txn.coordinator); len(topics) > 0 {
+	if topics := p.txn.coordinator.TakeLost(); len(topics) > 0 {
 		const detail = "a partition lost its leader during a commit, and the commit could not be repeated"
 		p.queueLossLocked(loss.Loss{Reason: loss.KafkaMarker, Detail: detail, Topics: topics})
 	}

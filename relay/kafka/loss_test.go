@@ -245,7 +245,7 @@ func TestAbortedRepeatOfACommitIsAPossibleLoss(t *testing.T) {
 	x.cut()
 	x.commit()
 	cluster.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.EndTxn}, Err: kerr.InvalidProducerEpoch, Count: 1})
-	if err := txn.Recommit(t.Context(), x.coordinator, map[string][]int32{"t": {0}}); !errors.Is(err, txn.ErrAborted) {
+	if err := x.coordinator.Recommit(t.Context(), map[string][]int32{"t": {0}}); !errors.Is(err, txn.ErrAborted) {
 		t.Errorf("Recommit returns %v", err)
 	}
 	x.stop()

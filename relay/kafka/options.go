@@ -232,7 +232,7 @@ func isEventHubs(addr string) bool { return strings.Contains(strings.ToLower(add
 
 func (s *settings) applyDefaults() {
 	if s.Coordinator != nil {
-		s.Cluster = txn.Cluster(s.Coordinator)
+		s.Cluster = s.Coordinator.Cluster()
 	}
 	if s.Cluster == nil {
 		s.Cluster = new(conn.Identity)

@@ -21,8 +21,6 @@ const (
 	ReasonNullKey = "null_key"
 	// ReasonRefused: a broker rejected the record as invalid.
 	ReasonRefused = "refused"
-	// ReasonPolicy: found only in dead letters of older releases. A policy violation stalls, see [StallPolicy].
-	ReasonPolicy = "policy_violation"
 	// ReasonParked: the record is valid, but an earlier one of its key is a dead letter. See [Parking].
 	ReasonParked = "parked"
 )

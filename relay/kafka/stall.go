@@ -18,18 +18,17 @@ import (
 
 // Reasons of a stalled topic, see [Stall].
 const (
-	StallMissing        = "missing"
-	StallNotAuthorized  = "not_authorized"
-	StallNoLeader       = "no_leader"
-	StallReplicas       = "not_enough_replicas"
-	StallConfiguration  = "configuration"
-	StallCreation       = "creation_failed"
-	StallProducerID     = "no_producer_id"
-	StallPolicy         = "policy"
-	StallPoison         = "poison"
-	StallUnreachable    = "unreachable"
-	StallPartitionsGone = "partitions_gone"
-	StallFailing        = "failing" // for any other cause
+	StallMissing       = "missing"
+	StallNotAuthorized = "not_authorized"
+	StallNoLeader      = "no_leader"
+	StallReplicas      = "not_enough_replicas"
+	StallConfiguration = "configuration"
+	StallCreation      = "creation_failed"
+	StallProducerID    = "no_producer_id"
+	StallPolicy        = "policy"
+	StallPoison        = "poison"
+	StallUnreachable   = "unreachable"
+	StallFailing       = "failing" // for any other cause
 )
 
 const (

@@ -18,8 +18,6 @@ type Stats struct {
 	// Options.Window counts it.
 	InFlightRecords int
 	InFlightBytes   int64
-	// HeldRecords counts the records in halted partitions: the poison records and everything after them.
-	HeldRecords int
 	// ParkedKeys counts the keys whose records become dead letters; see [Parking].
 	ParkedKeys int
 	// OldestAge is how long the oldest record in flight has waited, or 0.
@@ -74,7 +72,7 @@ func (p *Publisher) Stats() Stats {
 
 	s := Stats{
 		InFlightRecords: p.outstanding + p.txn.uncommittedLocked(), InFlightBytes: p.chunks.used + p.chunks.uncounted,
-		HeldRecords: p.haltedRecords, Brokers: p.brokers,
+		Brokers:         p.brokers,
 		NoProducerIDErr: p.producerIDErr, LastAnswer: p.respondedAt, LastError: p.lastErr, LastErrorAt: p.lastErrAt,
 	}
 	if p.producerIDErr != nil {

@@ -109,7 +109,7 @@ func TestCreatesMissingTopics(t *testing.T) {
 	}
 	want := kafka.TopicInspection{
 		Name: topic, Exists: true, Partitions: 5, ReplicationFactor: 1, MinInSync: 1, MaxMessageBytes: 5000, CleanupPolicy: "delete",
-		TimestampType: "CreateTime", Write: kafka.PermissionGranted, InSync: 1,
+		Write: kafka.PermissionGranted, InSync: 1,
 	}
 	if in.Topics[0] != want {
 		t.Errorf("got %+v, want %+v", in.Topics[0], want)

@@ -125,7 +125,7 @@ func (p *Publisher) Commit(ctx context.Context) error {
 
 	epochs := p.txn.epochs()
 	commit := func(ctx context.Context) error {
-		return txn.CommitAndConfirm(ctx, p.txn.coordinator, epochs, p.txn.noteLeaderChanges)
+		return p.txn.coordinator.CommitAndConfirm(ctx, epochs, p.txn.noteLeaderChanges)
 	}
 	if err := p.txn.retryRefused(ctx, commit); err != nil {
 		if ctx.Err() != nil {
@@ -265,7 +265,7 @@ func (t *transaction) abortOnStop() {
 	if failed || !used {
 		return
 	}
-	if !open && !txn.DropsMarkers(t.coordinator) {
+	if !open && !t.coordinator.DropsMarkers() {
 		return
 	}
 
@@ -278,7 +278,7 @@ func (t *transaction) notify() { async.Notify(t.wake) }
 
 // run takes a producer epoch, and then adds partitions until ctx ends or the transaction fails.
 func (t *transaction) run(ctx context.Context) {
-	defer txn.RequireOwnership(t.coordinator, t.p.opts.Allowed)() // a new epoch must not fence this instance's successor
+	defer t.coordinator.RequireOwnership(t.p.opts.Allowed)() // a new epoch must not fence this instance's successor
 	defer t.abortOnStop()
 
 	if !t.begin(ctx) {

@@ -54,7 +54,7 @@ func startTransactor(t testing.TB, brokers []string, checkpoints, id string, cha
 	if x.coordinator, err = txn.New(c); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := x.coordinator.Fence(context.Background()); err != nil {
+	if _, _, err := x.coordinator.TakeOver(context.Background()); err != nil {
 		t.Fatal(err)
 	}
 	o.Coordinator = x.coordinator
@@ -101,7 +101,7 @@ func (x *transactor) visible(topic string) (all []int) {
 		x.t.Fatal(err)
 	}
 	defer c.Close()
-	if _, err := c.Fence(context.Background()); err != nil {
+	if _, _, err := c.TakeOver(context.Background()); err != nil {
 		x.t.Fatal(err)
 	}
 	last := map[int32]int{}
@@ -231,7 +231,7 @@ func TestLostTransactionEndsThePublisher(t *testing.T) {
 			other, err := txn.New(txn.Options{Brokers: x.brokers, ID: x.coordinator.ID(), Conn: conn.Options{ClientID: "test", Version: sarama.V3_7_0_0}})
 			if err == nil {
 				defer other.Close()
-				_, err = other.Fence(context.Background())
+				_, _, err = other.TakeOver(context.Background())
 			}
 			if err != nil {
 				t.Error(err)

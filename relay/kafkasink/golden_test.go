@@ -64,7 +64,6 @@ func TestStatusGolden(t *testing.T) {
 			{"Too few replicas are in sync", kafka.StallReplicas, brokersFault, nil},
 			{"There is no producer id", kafka.StallProducerID, brokersFault, sarama.ErrClusterAuthorizationFailed},
 			{"The leader cannot be reached", kafka.StallUnreachable, brokersFault, golden.Refused()},
-			{"Partitions have disappeared", kafka.StallPartitionsGone, brokersFault, sarama.ErrUnknownTopicOrPartition},
 			{"The leader keeps failing", kafka.StallFailing, brokersFault, sarama.ErrKafkaStorageError},
 		} {
 			s.Sample(c.title, func(tr *golden.Trouble) {

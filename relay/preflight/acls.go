@@ -8,31 +8,16 @@ import (
 	"outbox-relay/router"
 )
 
-// ACL is a Kafka ACL that the relay's user needs, with the reason.
-type ACL struct {
-	Resource   string   `json:"resource"` // topic, group, transactional-id or cluster
-	Name       string   `json:"name,omitempty"`
-	Prefixed   bool     `json:"prefixed,omitempty"` // all names that begin with Name
-	Operations []string `json:"operations"`
-	Why        string   `json:"why"`
-}
-
-// Command returns the shell command that adds the ACL. An empty user becomes a placeholder. For brokers with TLS or
-// SASL, add --command-config.
-func (a ACL) Command(brokers, user string) string {
-	return admin.Commands{Brokers: brokers, User: user}.Allow(admin.ACL(a))
-}
-
 // ACLs returns all ACLs that a run needs, and then the optional ones. group is the consumer group in which dead-letter
 // redrive stores its progress, or empty to omit it.
-func ACLs(o Options, group string) []ACL {
-	var all, optional []ACL
-	add := func(list *[]ACL, a admin.ACL) {
-		at := slices.IndexFunc(*list, func(b ACL) bool {
+func ACLs(o Options, group string) []admin.ACL {
+	var all, optional []admin.ACL
+	add := func(list *[]admin.ACL, a admin.ACL) {
+		at := slices.IndexFunc(*list, func(b admin.ACL) bool {
 			return b.Resource == a.Resource && b.Name == a.Name && b.Prefixed == a.Prefixed
 		})
 		if at < 0 {
-			*list = append(*list, ACL(a))
+			*list = append(*list, a)
 			return
 		}
 		for _, operation := range a.Operations {

@@ -105,7 +105,7 @@ func (p *plan) kafkaClient() conn.Options {
 	if o.Relay.Needs == nil {
 		o.Relay.Needs = func() (needs []admin.ACL) {
 			for _, a := range ACLs(p.Options, "") {
-				needs = append(needs, admin.ACL(a))
+				needs = append(needs, a)
 			}
 			return needs
 		}

@@ -3,8 +3,6 @@ package preflight_test
 import (
 	"context"
 	"fmt"
-	osexec "os/exec"
-	"slices"
 	"strings"
 	"testing"
 
@@ -141,26 +139,6 @@ func TestUnreadableCleanupPolicyIsAWarning(t *testing.T) {
 		o.CheckpointTopic = &kafkastore.Options{Name: "test", Topic: "checkpoints", Brokers: o.Kafka.Brokers}
 		expect(t, run(t, o), "kafka", "checkpoint topic checkpoints", preflight.Warning,
 			"the checkpoint can expire", "--add-config cleanup.policy=compact")
-	}
-}
-
-func TestKafkaCommandsKeepNamesAsSingleShellWords(t *testing.T) {
-	t.Parallel()
-	const brokers, user, name = "[::1]:9092", "o'brien", "my name"
-	allow := kafkastore.AllowCommands(brokers, user, name, name)
-	for command, want := range map[string][]string{
-		preflight.CreateTopicCommand(brokers, name, 1, 1): {brokers, name},
-		kafkastore.CreateCommand(brokers, name):           {brokers, name},
-		kafkastore.CompactCommand(brokers, name):          {brokers, name},
-		allow[0]:                                          {brokers, name, "User:" + user},
-		allow[1]:                                          {brokers, name, "User:" + user},
-	} {
-		out, err := osexec.CommandContext(t.Context(), "sh", "-c", `printf '%s\n' `+command).Output()
-		for _, word := range want {
-			if err != nil || !slices.Contains(strings.Split(string(out), "\n"), word) {
-				t.Errorf("the shell does not find %q in %s: %v", word, command, err)
-			}
-		}
 	}
 }
 

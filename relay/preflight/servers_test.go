@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"net"
-	"strings"
 	"testing"
 
 	"outbox-relay/internal/testkit/fakemysql"
@@ -114,14 +113,6 @@ func TestCheckFailsWhereTheLeaseCannotBeTaken(t *testing.T) {
 		return &strictCluster{Conn: c}, err
 	}
 	expect(t, run(t, o), "source", "activity lock", preflight.Failed, "1105", "pxc_strict_mode = PERMISSIVE;")
-}
-
-func TestACLCommandsKeepNamesAsOneWord(t *testing.T) {
-	t.Parallel()
-	got := preflight.ACL{Resource: "group", Name: "a; b"}.Command("[::1]:9092", "o'brien")
-	if want := `'[::1]:9092' --add --allow-principal 'User:o'\''brien' --group 'a; b'`; !strings.HasSuffix(got, want) {
-		t.Errorf("got %s, want it to end in %s", got, want)
-	}
 }
 
 func TestPrefixedACLCoversTheTopicsOfEachPreset(t *testing.T) {

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"outbox-relay/internal/kafka/admin"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/relay/preflight"
 )
@@ -40,7 +41,7 @@ func TestCheckSeesClockSkewAndAConnectionLimit(t *testing.T) {
 func TestACLsAllowVerifyWithoutTheAudit(t *testing.T) {
 	t.Parallel()
 	acls := preflight.ACLs(options(t), "")
-	if !slices.ContainsFunc(acls, func(a preflight.ACL) bool { return slices.Contains(a.Operations, "Read") }) {
+	if !slices.ContainsFunc(acls, func(a admin.ACL) bool { return slices.Contains(a.Operations, "Read") }) {
 		t.Errorf("no ACL allows Read: %+v", acls)
 	}
 }

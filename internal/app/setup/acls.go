@@ -10,12 +10,12 @@ import (
 )
 
 // KafkaACLs returns the ACLs that a configuration needs, and then the optional ones.
-func KafkaACLs(cfg *config.Config) []preflight.ACL {
+func KafkaACLs(cfg *config.Config) []admin.ACL {
 	acls := preflight.ACLs(preflight.Options{
 		Rules: Rules(cfg), Kafka: KafkaOptions(cfg), Audit: cfg.Audits(),
 		DeadLetterTopics: DeadLetterTopics(cfg), CheckpointTopic: CheckpointTopic(cfg),
 	}, RedriveGroup(cfg))
-	return append(acls, preflight.ACL(admin.ConsumerGroups()))
+	return append(acls, admin.ConsumerGroups())
 }
 
 // KafkaCommands returns the writer of an administrator's commands for a configuration.
@@ -31,7 +31,7 @@ func adminRelay(cfg *config.Config) admin.Relay {
 		DeadLetterTopics: PoisonTopics(cfg, func(config.Poison) bool { return true }),
 		Needs: sync.OnceValue(func() (needs []admin.ACL) {
 			for _, a := range KafkaACLs(cfg) {
-				needs = append(needs, admin.ACL(a))
+				needs = append(needs, a)
 			}
 			return slices.Clip(needs)
 		}),
@@ -39,4 +39,4 @@ func adminRelay(cfg *config.Config) admin.Relay {
 }
 
 // PermittedTopic returns a name under the first of the needed ACLs. The topic need not exist.
-func PermittedTopic(cfg *config.Config) string { return admin.ACL(KafkaACLs(cfg)[0]).Probe() }
+func PermittedTopic(cfg *config.Config) string { return KafkaACLs(cfg)[0].Probe() }

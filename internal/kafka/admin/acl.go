@@ -28,13 +28,13 @@ const (
 // AnyName is the name of an ACL for all resources of its kind.
 const AnyName = "*"
 
-// ACL has the fields of preflight.ACL.
+// ACL is a Kafka ACL that the relay's user needs, with the reason.
 type ACL struct {
-	Resource   string
-	Name       string
-	Prefixed   bool
-	Operations []string
-	Why        string
+	Resource   string   `json:"resource"` // topic, group, transactional-id or cluster
+	Name       string   `json:"name,omitempty"`
+	Prefixed   bool     `json:"prefixed,omitempty"` // all names that begin with Name
+	Operations []string `json:"operations"`
+	Why        string   `json:"why"`
 }
 
 // Optional reports whether the relay runs without the ACL. Only commands such as verify read a topic and do not write,

@@ -36,7 +36,7 @@ func TestASurveyFindsReplacedAndAbsentTopics(t *testing.T) {
 		before.Wrote("c", topic, "1")
 	}
 	ids.Load(before.State())
-	if ids.Confirmed() || len(ids.SurveyWanted()) == 0 {
+	if confirmed(&ids) || len(ids.SurveyWanted()) == 0 {
 		t.Fatal("the topics are confirmed without a survey, or none is wanted")
 	}
 	s := ids.BeginSurvey()
@@ -54,11 +54,11 @@ func TestASurveyFindsReplacedAndAbsentTopics(t *testing.T) {
 	}
 	next := ids.BeginSurvey()
 	slices.Sort(next.Names)
-	if !ids.Confirmed() || next.All || !slices.Equal(next.Names, []string{"deleted", "kept", "new"}) {
-		t.Errorf("confirmed: %t; the next survey asks for %q, or all: %t", ids.Confirmed(), next.Names, next.All)
+	if !confirmed(&ids) || next.All || !slices.Equal(next.Names, []string{"deleted", "kept", "new"}) {
+		t.Errorf("confirmed: %t; the next survey asks for %q, or all: %t", confirmed(&ids), next.Names, next.All)
 	}
-	if replaced := next.Compare("other", map[string]string{"kept": "2"}); len(replaced) > 0 || ids.AnyAbsent() {
-		t.Errorf("another cluster has replaced %q, or lacks a topic: %t", replaced, ids.AnyAbsent())
+	if replaced := next.Compare("other", map[string]string{"kept": "2"}); len(replaced) > 0 || len(ids.absent) > 0 {
+		t.Errorf("another cluster has replaced %q, or lacks a topic: %t", replaced, len(ids.absent) > 0)
 	}
 }
 
@@ -109,10 +109,10 @@ func TestForgettingATopicOutdatesTheSurvey(t *testing.T) {
 	ids.Wrote("c", "orders", "1")
 	ids.BeginSurvey().Confirm()
 
-	if ids.Forget("unwritten"); !ids.Confirmed() {
+	if ids.Forget("unwritten"); !confirmed(&ids) {
 		t.Error("an unwritten topic has outdated the survey")
 	}
-	if ids.Forget("orders"); ids.Confirmed() {
+	if ids.Forget("orders"); confirmed(&ids) {
 		t.Error("the survey still counts")
 	}
 }
@@ -136,4 +136,9 @@ func TestUnwrittenAndLacksDifferOnlyIfNoTopicIsKnown(t *testing.T) {
 			t.Errorf("%s: Unwritten is %t and Lacks is %t, want %t and %t", name, unwritten, lacks, c.unwritten, c.lacks)
 		}
 	}
+}
+
+func confirmed(ids *TopicIDs) bool {
+	confirmed, _ := ids.Surveyed(time.Time{})
+	return confirmed
 }

@@ -131,12 +131,6 @@ func (t *TopicIDs) AwaitSurvey(ctx context.Context) {
 	}
 }
 
-// Confirmed is the first result of Surveyed. Released programs can reach it and AnyAbsent through Identity.
-func (t *TopicIDs) Confirmed() bool {
-	confirmed, _ := t.Surveyed(time.Time{})
-	return confirmed
-}
-
 // SurveyWanted receives when Surveyed needs another survey.
 func (t *TopicIDs) SurveyWanted() <-chan struct{} { return t.wakeUp() }
 
@@ -147,13 +141,6 @@ func (t *TopicIDs) wakeUp() chan struct{} {
 		t.wanted = make(chan struct{}, 1)
 	}
 	return t.wanted
-}
-
-// AnyAbsent reports whether the last survey has missed a written topic.
-func (t *TopicIDs) AnyAbsent() bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return len(t.absent) > 0
 }
 
 // Absent reports whether a topic was written, and the last survey has missed it. It was deleted, or its ACLs hide it.

@@ -111,10 +111,10 @@ func New(o Options) (*Coordinator, error) {
 	return c, nil
 }
 
-// Close ends all calls. An open transaction stays open until its timeout or the next Fence. It may be called twice.
+// Close ends all calls. An open transaction stays open until its timeout or the next TakeOver. It may be called twice.
 func (c *Coordinator) Close() { c.cancel() }
 
-// Producer is who may write in this id's transactions, as the last Fence, Abort or Commit found; ID is -1 before.
+// Producer is who may write in this id's transactions, as the last TakeOver, Abort or Commit found; ID is -1 before.
 func (c *Coordinator) Producer() Producer {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -135,24 +135,13 @@ func (c *Coordinator) setFault(err error) {
 }
 
 // Cluster returns the identity of c's cluster, which whoever writes in its transactions must share.
-func Cluster(c *Coordinator) *conn.Identity { return c.o.Conn.Cluster }
+func (c *Coordinator) Cluster() *conn.Identity { return c.o.Conn.Cluster }
 
 // ID is the transactional.id.
 func (c *Coordinator) ID() string { return c.o.ID }
 
 // Timeout is how long a transaction may be open.
 func (c *Coordinator) Timeout() time.Duration { return c.o.Timeout }
-
-// Fence takes over the ID, so that an earlier owner can neither write nor commit. Before it returns, an open
-// transaction is aborted and one whose commit was decided is completed.
-func (c *Coordinator) Fence(ctx context.Context) (Producer, error) { return c.fence(ctx, nil) }
-
-func (c *Coordinator) fence(ctx context.Context, before request) (Producer, error) {
-	if err := c.startOver(ctx); err != nil {
-		return noProducer, err
-	}
-	return c.init(ctx, "fencing", noProducer, before)
-}
 
 // startOver reconnects, since the cluster may have been replaced, and finishes the last commit.
 func (c *Coordinator) startOver(ctx context.Context) error {
@@ -321,8 +310,8 @@ func (c *Coordinator) outdateUnanswered(ctx context.Context) (err error) {
 }
 
 // settle finds out why a transaction was lost. A timeout and a takeover have the same codes; with transactions v2,
-// requesting a new epoch succeeds only after a timeout. It can also succeed during another instance's Fence, and then
-// the next call fails.
+// requesting a new epoch succeeds only after a timeout. It can also succeed during another instance's TakeOver, and
+// then the next call fails.
 func (c *Coordinator) settle(ctx context.Context, err error) error {
 	if !errors.Is(err, errLost) {
 		return err

@@ -42,7 +42,7 @@ func newID() string { return fmt.Sprintf("id-%016x", rand.Uint64()) }
 
 func fence(t *testing.T, c *txn.Coordinator) txn.Producer {
 	t.Helper()
-	p, err := c.Fence(t.Context())
+	p, _, err := c.TakeOver(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -178,7 +178,7 @@ func TestAFormerOwnerDoesNotAbortItsSuccessorsTransaction(t *testing.T) {
 	topic, id, addr := k.NewTopic(t, 1, nil), newID(), k.Addrs()[0]
 	former, successor := open(t, k.Addrs(), id, nil), open(t, k.Addrs(), id, nil)
 	fence(t, former)
-	defer txn.RequireOwnership(former, func() bool { return false })()
+	defer former.RequireOwnership(func() bool { return false })()
 	p := fence(t, successor)
 	must(t, successor.Add(t.Context(), map[string][]int32{topic: {0}}))
 	if code := produce(t, addr, id, p, topic, "kept", 0); code != 0 {
@@ -293,7 +293,7 @@ func TestLostAnswersAreAskedForAgain(t *testing.T) {
 			t.Error("no answer was lost")
 		}
 	}
-	lost(func() error { _, err := c.Fence(t.Context()); return err })
+	lost(func() error { _, _, err := c.TakeOver(t.Context()); return err })
 	lost(func() error { return c.Add(t.Context(), map[string][]int32{topic: {0}}) })
 	if code := produce(t, addr, id, c.Producer(), topic, "one", 0); code != 0 {
 		t.Fatal(code)
@@ -335,7 +335,7 @@ func TestCodesOfTheCoordinator(t *testing.T) {
 				}
 				f := cluster.Fault(kfake.Fault{Keys: []kmsg.Key{key}, Err: kerr.TypedErrorForCode(code), Count: 2})
 				defer f.Remove()
-				_, err = c.Fence(t.Context())
+				_, _, err = c.TakeOver(t.Context())
 				if err == nil {
 					err = c.Add(t.Context(), map[string][]int32{"t": {0, 1, 2}})
 				}
@@ -371,12 +371,12 @@ func TestCallsEndWithTheirContextAndWithClose(t *testing.T) {
 	c := open(t, []string{l.Addr().String()}, "id", nil)
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 	defer cancel()
-	if _, err := c.Fence(ctx); !errors.Is(err, context.DeadlineExceeded) {
+	if _, _, err := c.TakeOver(ctx); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("after the end of the context: %v", err)
 	}
 	done := make(chan error, 1)
 	go func() {
-		_, err := c.Fence(context.WithoutCancel(t.Context()))
+		_, _, err := c.TakeOver(context.WithoutCancel(t.Context()))
 		done <- err
 	}()
 	c.Close()

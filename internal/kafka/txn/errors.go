@@ -12,7 +12,7 @@ import (
 
 var (
 	// ErrFenced reports that the coordinator no longer accepts this producer: another instance took the ID or, on
-	// brokers without transactions v2, the transaction timed out. Only the lease holder may recover, by calling Fence
+	// brokers without transactions v2, the transaction timed out. Only the lease holder may recover, by calling TakeOver
 	// and reading what was committed.
 	ErrFenced = errors.New("the transaction coordinator fenced this producer")
 	// ErrForgotten is the kind of ErrFenced in which the coordinator does not know the producer, usually after

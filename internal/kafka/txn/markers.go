@@ -70,14 +70,14 @@ const (
 // CommitAndConfirm is Commit, but returns only once every partition has its marker, which can mean waiting for a
 // leader. epochs lists the transaction's partitions as they were known at any time before the call. unsettled is
 // called with those that need attention, and must not block. After the end of ctx, the next call on c continues.
-func CommitAndConfirm(
-	ctx context.Context, c *Coordinator, epochs Epochs, unsettled func(changed, leaderless []Partition),
+func (c *Coordinator) CommitAndConfirm(
+	ctx context.Context, epochs Epochs, unsettled func(changed, leaderless []Partition),
 ) error {
 	return c.finishWith(ctx, &commit{step: ending, epochs: epochs, unsettled: unsettled})
 }
 
 // Recommit writes commit markers to partitions, by topic, and confirms them. No transaction may be open.
-func Recommit(ctx context.Context, c *Coordinator, partitions map[string][]int32) error {
+func (c *Coordinator) Recommit(ctx context.Context, partitions map[string][]int32) error {
 	epochs := Epochs{}
 	for topic, indexes := range partitions {
 		for _, i := range indexes {
@@ -88,10 +88,10 @@ func Recommit(ctx context.Context, c *Coordinator, partitions map[string][]int32
 }
 
 // DropsMarkers reports whether c has met a coordinator with the defect, and so confirms its commits.
-func DropsMarkers(c *Coordinator) bool { return c.dropsMarkers.Load() }
+func (c *Coordinator) DropsMarkers() bool { return c.dropsMarkers.Load() }
 
 // TakeLost returns, once, the topics in which a commit could not be repeated. Committed records may be gone there.
-func TakeLost(c *Coordinator) []string {
+func (c *Coordinator) TakeLost() []string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	topics := c.lost

@@ -7,7 +7,7 @@ import "context"
 // Kafka rejects most requests of a producer that has been replaced, but not InitProducerId. If a transaction is open,
 // the coordinator aborts that transaction and fences its producer before it looks at the caller's epoch. So a former
 // active instance that returns from a network fault would interrupt its successor.
-func RequireOwnership(c *Coordinator, owns func() bool) (release func()) {
+func (c *Coordinator) RequireOwnership(owns func() bool) (release func()) {
 	c.ownsID.Store(&owns)
 	return func() { c.ownsID.CompareAndSwap(&owns, nil) }
 }

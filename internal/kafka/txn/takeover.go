@@ -8,12 +8,16 @@ import (
 
 const describeTransactionsKey = 65
 
-// TakeOver is Fence that also reports whether the ID's last transaction is known to have committed. Brokers before 3.0
-// cannot tell, and no broker can once another instance has taken a new epoch.
+// TakeOver fences the ID's earlier owner, which can then neither write nor commit. Before TakeOver returns, an open
+// transaction is aborted and one whose commit was decided is completed.
 //
-// It is a function because Coordinator's methods are public API.
-func TakeOver(ctx context.Context, c *Coordinator) (p Producer, committed bool, err error) {
-	p, err = c.fence(ctx, c.describe)
+// committed is set if the ID's last transaction is known to have committed. Brokers before 3.0 cannot tell, and no
+// broker can once another instance has taken a new epoch.
+func (c *Coordinator) TakeOver(ctx context.Context) (p Producer, committed bool, err error) {
+	if err := c.startOver(ctx); err != nil {
+		return noProducer, false, err
+	}
+	p, err = c.init(ctx, "fencing", noProducer, c.describe)
 	if err != nil {
 		return p, false, err
 	}
@@ -84,7 +88,7 @@ type Last struct {
 }
 
 // Describe looks at the id's last transaction. It fences nobody.
-func Describe(ctx context.Context, c *Coordinator) (last Last, err error) {
+func (c *Coordinator) Describe(ctx context.Context) (last Last, err error) {
 	if err := c.startOver(ctx); err != nil {
 		return last, err
 	}

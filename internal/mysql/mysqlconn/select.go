@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"strings"
 	"time"
 
@@ -196,6 +195,3 @@ func errorPacket(body []byte) error {
 	e.Message = string(body)
 	return e
 }
-
-// SilentFor reports whether err means that the server did not respond in time.
-func SilentFor(err error) bool { return errors.Is(err, os.ErrDeadlineExceeded) }

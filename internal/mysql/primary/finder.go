@@ -37,15 +37,6 @@ func (p Finder) ForRowsOf(server mysqlconn.Login) Finder {
 	return p.Preferring(server)
 }
 
-// Dial connects to the primary, for reading. The connection ends with ctx.
-func (p Finder) Dial(ctx context.Context) (*mysqlconn.Conn, error) {
-	s, err := p.find(ctx)
-	if err != nil {
-		return nil, err
-	}
-	return s.Conn, nil
-}
-
 // find returns a session that is not set up yet.
 func (p Finder) find(ctx context.Context) (*Session, error) {
 	var reasons error

@@ -48,12 +48,6 @@ func Problems(c *checkpoint.Checkpoint) []problem.Problem { return describe(c, a
 // SessionProblems is like Problems, but returns only the kinds that a Session maintains. c may be nil.
 func SessionProblems(c *checkpoint.Checkpoint) []problem.Problem { return describe(c, sessionKinds...) }
 
-// NonAlerting is like Problems, but returns only the kinds that raise no alert and do not block the cleanup. c may be
-// nil.
-func NonAlerting(c *checkpoint.Checkpoint) []problem.Problem {
-	return describe(c, generalProblems, filledRows)
-}
-
 func describe(c *checkpoint.Checkpoint, kinds ...kind) (problems []problem.Problem) {
 	if c == nil {
 		return nil

@@ -216,7 +216,7 @@ func (d *rowDecoder) tableMap(b []byte) error {
 		return nil
 	}
 	var err error
-	if d.table, err = event.ParseTableMap(b); err != nil {
+	if d.table, err = new(event.FormatDescription).ParseTableMap(b); err != nil {
 		return err
 	}
 	d.mapBody = append(d.mapBody[:0], b[idSize:]...)

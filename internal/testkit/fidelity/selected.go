@@ -135,7 +135,7 @@ func contents(m *sandbox.MySQL, t *event.Table, cells []event.Cell) (string, err
 		if mysqlsession.IsMySQL57(m.Version()) { // its SELECT does not tell 1.0 from 1, as Debezium's text does
 			continue
 		}
-		if b, err = jsonb.AppendDebezium(append(b, ' '), raw); err != nil {
+		if b, err = new(jsonb.Printer).AppendDebezium(append(b, ' '), raw); err != nil {
 			return "", err
 		}
 		b = append(b, ' ')

@@ -1,9 +1,9 @@
-package event_test
+package dml_test
 
 import (
 	"testing"
 
-	"outbox-relay/binlog/event"
+	"outbox-relay/internal/mysql/dml"
 )
 
 func TestCreatesWithRows(t *testing.T) {
@@ -39,7 +39,7 @@ func TestCreatesWithRows(t *testing.T) {
 		"CREATE TABLE `o` (\n  `id` int DEFAULT NULL\n) START TRANSACTION":                                          false,
 		"CREATE TABLE o (id INT GENERATED ALWAYS AS (1) STORED, CHECK (id > 0), v VARCHAR(9) CHARACTER SET latin1)": false,
 	} {
-		if got := event.CreatesWithRows([]byte(text)); got != want {
+		if got := (dml.Statement{Text: []byte(text)}).CreatesWithRows(); got != want {
 			t.Errorf("%q: %v", text, got)
 		}
 	}
