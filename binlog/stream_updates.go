@@ -18,22 +18,22 @@ import (
 // be published, so the Reader shows updated and deleted rows to the caller (Options.WatchUpdates). Nothing here changes
 // what is published, and a row that cannot be decoded is left out instead of halting the Reader.
 
-// UpdateWatch sees the rows that one transaction updates in watched tables. It is called from Reader.Next, and is
-// dropped without notice if the transaction does not commit.
+// UpdateWatch sees the rows that one transaction updates or deletes in watched tables. It is called from
+// Reader.Next, and is dropped without notice if the transaction does not commit.
 type UpdateWatch interface {
+	// At precedes the rows of each event, with the time at which their statement began.
+	At(time.Time)
 	// Add receives a row's images, as event.Updates has them. They are valid during the call, which may change them.
 	// inserts says that the transaction has inserted into t. Add returns true to ask for an early Compare.
 	Add(t *event.Table, before, after []event.Cell, inserts bool) (full bool)
+	// WantsDeletes reports whether Delete should receive the rows of a DELETE event. inserts is as in Add.
+	WantsDeletes(t *event.Table, inserts bool) bool
+	// Delete receives a deleted row, which is valid during the call.
+	Delete(t *event.Table, cells []event.Cell, inserts bool)
 	// Compare receives the rows that the transaction has inserted so far. It is called at least after the last Add.
 	Compare(inserted iter.Seq[*Row])
 	// Commit is called before Next returns the transaction.
 	Commit(gtid.GTID)
-}
-
-// deleteWatch is an UpdateWatch that also sees deleted rows. inserts is as in Add.
-type deleteWatch interface {
-	WantsDeletes(t *event.Table, inserts bool) bool
-	Delete(t *event.Table, cells []event.Cell, inserts bool)
 }
 
 // updateBuffers are reused from one UPDATE event to the next.
@@ -96,9 +96,7 @@ func (r *Reader) openWatch(ev *wire.Event) UpdateWatch {
 	if g.updates == nil {
 		g.updates = r.opts.WatchUpdates()
 	}
-	if timed, ok := g.updates.(interface{ At(time.Time) }); ok {
-		timed.At(time.Unix(int64(ev.Timestamp), 0))
-	}
+	g.updates.At(time.Unix(int64(ev.Timestamp), 0))
 	return g.updates
 }
 
@@ -109,9 +107,9 @@ func (r *Reader) watchDelete(ev *wire.Event, logged *event.Table) {
 		return
 	}
 	table, c := r.describeUpdated(logged)
-	watch, ok := r.openWatch(ev).(deleteWatch)
+	watch := r.openWatch(ev)
 	inserts := r.current.rows.HasTable(table)
-	if table == nil || !ok || !watch.WantsDeletes(table, inserts) {
+	if table == nil || !watch.WantsDeletes(table, inserts) {
 		return
 	}
 

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
@@ -57,6 +58,9 @@ type xaOutcome struct {
 type committedUpdates struct{ numbers *[]string }
 
 func (committedUpdates) Add(*event.Table, []event.Cell, []event.Cell, bool) bool { return false }
+func (committedUpdates) At(time.Time)                                            {}
+func (committedUpdates) WantsDeletes(*event.Table, bool) bool                    { return false }
+func (committedUpdates) Delete(*event.Table, []event.Cell, bool)                 {}
 func (committedUpdates) Compare(iter.Seq[*binlog.Row])                           {}
 
 func (c committedUpdates) Commit(g gtid.GTID) { *c.numbers = append(*c.numbers, fmt.Sprint(g.Number)) }

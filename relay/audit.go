@@ -172,7 +172,7 @@ func (s *session) auditHooks(ruleHistory string) AuditHooks {
 
 // knownServers implements AuditHooks.Servers.
 func (s *session) knownServers() (servers json.RawMessage) {
-	if source, ok := s.saver.source.(serverMemory); ok {
+	if source := s.saver.source; source != nil {
 		servers, _ = source.Servers(new(gtid.Set)) // a save reports the error
 	}
 	return servers

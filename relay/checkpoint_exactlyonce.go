@@ -121,9 +121,7 @@ func (c *committer) cut(ctx context.Context) error {
 	case c.batch == nil: // inside a source transaction
 		setPartialTransaction(next, c.partial)
 	default: // inside a batch of a snapshot
-		if next.Snapshot, err = snapshotAfter(c.batch, c.partial.Rows); err != nil {
-			return err
-		}
+		next.Snapshot = c.batch.Cursor(c.partial.Rows)
 	}
 
 	c.points.hit(PointBeforeSave)

@@ -155,9 +155,7 @@ func (s *saver) build(
 		if columns, err = s.source.Columns(p.Set); err != nil {
 			return nil, err
 		}
-	}
-	if source, ok := s.source.(serverMemory); ok {
-		if servers, err = source.Servers(p.Set); err != nil {
+		if servers, err = s.source.Servers(p.Set); err != nil {
 			return nil, err
 		}
 	}

@@ -364,3 +364,7 @@ func TestTheEndOfAStaleBinlogCountsOnlyWhileAnIdleServerIsDrained(t *testing.T) 
 		}
 	}
 }
+
+func (*idleSource) Servers(*gtid.Set) (json.RawMessage, error) { return nil, nil }
+
+func (*idleSource) Updates() uint64 { return 0 }

@@ -9,18 +9,14 @@ import (
 	"outbox-relay/internal/support/quote"
 )
 
-// Retrier is a relay that can try a halted row again. *Relay implements it.
-type Retrier interface {
-	Retry(ctx context.Context, position string) (string, error)
-}
-
 // Retry tries the poison row of the current halt again, as a restart would. It gives up nothing: if Kafka still
-// rejects the row, the relay halts again. position must be the one that the halt names. Safe for concurrent use.
-func (r *Relay) Retry(ctx context.Context, position string) (string, error) {
+// rejects the row, the relay halts again. position must be the one that the halt names. permit, which may be nil,
+// lets the relay pass rows that fix has repaired. Safe for concurrent use.
+func (r *Relay) Retry(ctx context.Context, position string, permit *poisonrows.Permit) (string, error) {
 	if err := r.CanRestart(ctx); err != nil {
 		return "", fmt.Errorf("nothing was tried: %w", err)
 	}
-	req, err := r.halts.requestRetry(position, poisonrows.PermitFromContext(ctx))
+	req, err := r.halts.requestRetry(position, permit)
 	if err != nil {
 		return "", err
 	}

@@ -53,8 +53,8 @@ func withRows(g *rig, exactlyOnce bool, payloads ...string) (*table, *broker) {
 	t, b := &table{payloads: payloads, release: make(chan struct{})}, &broker{place: g.place}
 	g.options.StartSnapshot = true
 	g.options.PoisonPolicy = func(int) relay.PoisonPolicy { return relay.PoisonPolicy{Topic: "dead"} }
-	g.options.OpenRows = func(from checkpoint.Cursor, position *gtid.Set, _ func()) (relay.RowSource, error) {
-		return &tableReader{table: t, position: position, base: from.(*checkpoint.Snapshot)}, nil
+	g.options.OpenRows = func(from *checkpoint.Snapshot, position *gtid.Set, _ func()) (relay.RowSource, error) {
+		return &tableReader{table: t, position: position, base: from}, nil
 	}
 	g.options.OpenSink = func(h relay.SinkHooks, _ prometheus.Registerer) (relay.Sink, error) {
 		p := &producer{hooks: h, broker: b, transactional: exactlyOnce}
@@ -75,7 +75,7 @@ type tableReader struct {
 }
 
 func (r *tableReader) Next(ctx context.Context) (relay.RowBatch, error) {
-	r.base, r.read = r.Cursor(r.read).(*checkpoint.Snapshot), 0
+	r.base, r.read = r.Cursor(r.read), 0
 	return r, ctx.Err()
 }
 
@@ -88,7 +88,7 @@ func (r *tableReader) Position() []byte {
 	return fmt.Appendf(nil, "snapshot:app.outbox_events:%d", r.id(r.read))
 }
 
-func (r *tableReader) Cursor(n int) checkpoint.Cursor {
+func (r *tableReader) Cursor(n int) *checkpoint.Snapshot {
 	at := r.base.At(fmt.Appendf(nil, `["%d"]`, r.id(n)), int64(n))
 	if r.id(n) == len(r.table.payloads) {
 		at = at.Finished(0)

@@ -413,3 +413,7 @@ func (s *sink) Drain(ctx context.Context) error {
 	<-ctx.Done()
 	return ctx.Err()
 }
+
+func (*source) Servers(*gtid.Set) (json.RawMessage, error) { return nil, nil }
+
+func (*source) Updates() uint64 { return 0 }

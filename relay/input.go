@@ -61,6 +61,11 @@ type Source interface {
 	Source() (server *binlog.Server, file string, position uint64)
 	// Columns returns the column layouts that a source needs to start at position, or nil. Safe for concurrent use.
 	Columns(position *gtid.Set) (json.RawMessage, error)
+	// Servers returns the facts about individual servers that a checkpoint at position keeps, or nil. Safe for concurrent
+	// use.
+	Servers(position *gtid.Set) (json.RawMessage, error)
+	// Updates returns the number of UPDATE events and schema changes of watched tables so far.
+	Updates() uint64
 	Close() error
 }
 
@@ -92,12 +97,6 @@ type SourceHooks struct {
 	WatchUpdates func() binlog.UpdateWatch
 }
 
-// serverMemory is implemented by a Source that keeps facts about individual servers in the checkpoint.
-type serverMemory interface {
-	// Servers returns them as of position, or nil. Safe for concurrent use.
-	Servers(position *gtid.Set) (json.RawMessage, error)
-}
-
 // RowSource returns rows that are read with SELECT, in batches. The binlog is read once a batch is caught up.
 type RowSource interface {
 	// Next blocks until there is a batch, which is valid until the next call.
@@ -115,7 +114,7 @@ type RowBatch interface {
 	Position() []byte
 	// Cursor returns the resume point after the first n rows that NextRow returned. It may be called while NextRow
 	// runs, because a Kafka transaction can end in the middle of a batch.
-	Cursor(n int) checkpoint.Cursor
+	Cursor(n int) *checkpoint.Snapshot
 	// CaughtUp reports whether this is the last batch. Call it after NextRow returned false.
 	CaughtUp() bool
 }

@@ -92,10 +92,7 @@ func (in *snapshotInput) nextBatch(read, enqueue context.Context) error {
 	if halt != nil && !haltedAfterRows {
 		return halt
 	}
-	end, err := snapshotAfter(batch, p.from.rowsDone)
-	if err != nil {
-		return err
-	}
+	end := batch.Cursor(p.from.rowsDone)
 	p.closeOrigin(end)
 	if p.from.rowsDone == 0 { // an empty batch may have found where the tables end, and no record prompts a commit
 		async.Notify(in.saver.requested)
@@ -218,7 +215,7 @@ func (b *snapshotBatch) NextRow(row *binlog.Row) (bool, error) {
 func (b *snapshotBatch) Position() []byte { return b.step.Position() }
 func (b *snapshotBatch) CaughtUp() bool   { return !b.end.Reading() }
 
-func (b *snapshotBatch) Cursor(n int) checkpoint.Cursor {
+func (b *snapshotBatch) Cursor(n int) *checkpoint.Snapshot {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	switch {
@@ -228,16 +225,6 @@ func (b *snapshotBatch) Cursor(n int) checkpoint.Cursor {
 		return b.step.Base()
 	}
 	return b.step.Base().At(b.keys[b.offsets[n-1]:b.offsets[n]], int64(n))
-}
-
-// snapshotAfter returns the snapshot's progress after n rows of a batch.
-func snapshotAfter(batch RowBatch, n int) (*checkpoint.Snapshot, error) {
-	cursor := batch.Cursor(n)
-	x, ok := cursor.(*checkpoint.Snapshot)
-	if !ok {
-		return nil, fmt.Errorf("relay: a checkpoint cannot store a cursor of kind %q", cursor.Kind())
-	}
-	return x, nil
 }
 
 // describe returns how far reading has come. stored is the acknowledged progress. Safe for concurrent use.

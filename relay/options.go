@@ -70,7 +70,7 @@ type Options struct {
 	Points     Points
 
 	// OpenRows replaces OpenSnapshot with another RowSource. Its cursors must be of the same kind as from.
-	OpenRows func(from checkpoint.Cursor, position *gtid.Set, beforeWait func()) (RowSource, error)
+	OpenRows func(from *checkpoint.Snapshot, position *gtid.Set, beforeWait func()) (RowSource, error)
 	// Probe checks, without writing or fencing, that this instance could publish. A standby is ready only while it
 	// succeeds. An active instance whose probe fails yields to such a standby. If nil, neither happens.
 	Probe func(ctx context.Context) error

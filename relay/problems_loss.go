@@ -235,11 +235,6 @@ func (p PossibleLoss) problemWithEffects(open loss.List) problem.Problem {
 	return found
 }
 
-// Dismisser is a relay whose possible losses can be dismissed. *Relay implements it.
-type Dismisser interface {
-	Dismiss(ctx context.Context, id string) (string, error)
-}
-
 // Dismiss removes the possible loss or other problem with that id, and returns a message for the operator. For a
 // problem that is stored in the checkpoint, Dismiss blocks until a checkpoint without the problem is saved, or until
 // ctx ends. It is safe for concurrent use.

@@ -31,18 +31,20 @@ import (
 // 4. finishSkip completes the request, and Relay.Skip returns. The request fails if another instance has changed the
 //    checkpoint, or if this instance stops being active before the save.
 
-// Skipper is a relay whose halts can be skipped. *Relay implements it.
-type Skipper interface {
-	Skip(ctx context.Context, position string, deadLetter bool) (string, error)
+// SkipOptions say what becomes of a poison row that is skipped. Without either option, the row is discarded.
+type SkipOptions struct {
+	// DeadLetter sends the row to its dead-letter topic.
+	DeadLetter bool
+	// Repair says that fix publishes the row from its table, so the relay must not log the row as discarded.
+	Repair bool
 }
 
 // Skip resolves the current halt by skipping its cause, and returns a message for the operator. position must equal the
-// halt's HaltStatus.Position. If deadLetter is set, a poison row goes to its dead-letter topic instead of being
-// discarded.
+// halt's HaltStatus.Position.
 //
 // Skip blocks until the skip is stored in the checkpoint. If ctx ends first, Skip returns an error, but the request
 // stays pending. It is safe for concurrent use.
-func (r *Relay) Skip(ctx context.Context, position string, deadLetter bool) (string, error) {
+func (r *Relay) Skip(ctx context.Context, position string, how SkipOptions) (string, error) {
 	// A skip starts a new session. That would lose the held rows of a stalled topic if MySQL has purged their binlog.
 	if err := r.CanRestart(ctx); err != nil {
 		return "", fmt.Errorf("nothing was skipped: %w", err)
@@ -50,20 +52,18 @@ func (r *Relay) Skip(ctx context.Context, position string, deadLetter bool) (str
 
 	// Refuse the skip if the dead-letter topic does not exist or may not be written, because the relay would then stall.
 	var warning string
-	if h, _ := r.halts.get(); deadLetter && h != nil && h.Poison != nil {
+	if h, _ := r.halts.get(); how.DeadLetter && h != nil && h.Poison != nil {
 		var err error
 		if warning, err = r.opts.checkDeadLetter(ctx, h.Poison); err != nil {
 			return "", err
 		}
 	}
 
-	// If fix sent the request, it publishes the row from its table, so the relay must not log the row as discarded.
-	repair := poisonrows.IsRepair(ctx)
-	if h, _ := r.halts.get(); repair && h != nil && h.Poison != nil {
+	if h, _ := r.halts.get(); how.Repair && h != nil && h.Poison != nil {
 		r.history.corrected.Store(position, true)
 	}
 
-	req, err := r.halts.requestSkip(position, deadLetter, repair)
+	req, err := r.halts.requestSkip(position, how.DeadLetter, how.Repair)
 	if err != nil {
 		r.history.corrected.Delete(position)
 		return "", err

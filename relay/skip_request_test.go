@@ -33,12 +33,14 @@ func TestARequestIsAcceptedOnlyIfItDiscardsNoMoreThanItNames(t *testing.T) {
 		name string
 		send func(context.Context, *Relay) (string, error)
 	}{
-		{"skip", func(ctx context.Context, r *Relay) (string, error) { return r.Skip(ctx, trialRow, false) }},
-		{"letter", func(ctx context.Context, r *Relay) (string, error) { return r.Skip(ctx, trialRow, true) }},
-		{"unnamed", func(ctx context.Context, r *Relay) (string, error) { return r.Skip(ctx, "", false) }},
-		{"retry", func(ctx context.Context, r *Relay) (string, error) { return r.Retry(ctx, trialRow) }},
-		{"topic", func(ctx context.Context, r *Relay) (string, error) { return r.SkipTopic(ctx, "orders", false) }},
-		{"letters", func(ctx context.Context, r *Relay) (string, error) { return r.SkipTopic(ctx, "orders", true) }},
+		{"skip", func(ctx context.Context, r *Relay) (string, error) { return r.Skip(ctx, trialRow, SkipOptions{}) }},
+		{"letter", func(ctx context.Context, r *Relay) (string, error) {
+			return r.Skip(ctx, trialRow, SkipOptions{DeadLetter: true})
+		}},
+		{"unnamed", func(ctx context.Context, r *Relay) (string, error) { return r.Skip(ctx, "", SkipOptions{}) }},
+		{"retry", func(ctx context.Context, r *Relay) (string, error) { return r.Retry(ctx, trialRow, nil) }},
+		{"topic", func(ctx context.Context, r *Relay) (string, error) { return r.SkipTopic(ctx, "orders", false, nil) }},
+		{"letters", func(ctx context.Context, r *Relay) (string, error) { return r.SkipTopic(ctx, "orders", true, nil) }},
 	}
 	const ofRow, ofTopic = "skip letter retry ", "topic letters "
 	lettersTo := func(topic string) func(*idleSession) {

@@ -19,7 +19,7 @@ import (
 func (g *rig) trySkip(position string, deadLetter bool) error {
 	ctx, cancel := context.WithTimeout(g.t.Context(), 30*time.Second)
 	defer cancel()
-	_, err := g.relay.Skip(ctx, position, deadLetter)
+	_, err := g.relay.Skip(ctx, position, relay.SkipOptions{DeadLetter: deadLetter})
 	return err
 }
 

@@ -34,18 +34,15 @@ import (
 // reasonTopicSkipped is the poison reason of a valid row that was waiting for a topic which the operator skipped.
 const reasonTopicSkipped = "topic_skipped"
 
-// TopicSkipper is a relay that can discard the rows of a stalled topic. *Relay implements it.
-type TopicSkipper interface {
-	SkipTopic(ctx context.Context, topic string, deadLetter bool) (string, error)
-}
-
 // SkipTopic discards the rows that are waiting for a stalled topic. If deadLetter is set, it sends them to their
-// dead-letter topic instead. Later rows for the topic are not affected, and wait again. The result is a message for the
-// operator.
+// dead-letter topic instead. Later rows for the topic are not affected, and wait again. permit, which may be nil, lists
+// the rows that fix has repaired. The result is a message for the operator.
 //
 // SkipTopic blocks until the skip is stored in the checkpoint or, in poll mode, until the rows are marked as failed. It
 // is safe for concurrent use.
-func (r *Relay) SkipTopic(ctx context.Context, topic string, deadLetter bool) (string, error) {
+func (r *Relay) SkipTopic(
+	ctx context.Context, topic string, deadLetter bool, permit *poisonrows.Permit,
+) (string, error) {
 	s := r.currentSession()
 	if s == nil {
 		return "", errors.New("nothing was skipped: this instance is not active; run the command on the active instance")
@@ -71,7 +68,7 @@ func (r *Relay) SkipTopic(ctx context.Context, topic string, deadLetter bool) (s
 		}
 	}
 
-	req := &topicSkipRequest{done: make(chan struct{}), permit: poisonrows.PermitFromContext(ctx)}
+	req := &topicSkipRequest{done: make(chan struct{}), permit: permit}
 	req.Topic, req.DeadLetter, req.Rules = topic, deadLetter, r.opts.rulesFingerprint()
 	if !s.stalls.skipRequest.CompareAndSwap(nil, req) {
 		return "", errors.New("nothing was skipped: another skip is being stored, or the relay is stopping; try again")

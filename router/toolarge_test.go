@@ -39,7 +39,8 @@ func TestRowBeyondTheLimitIsPoisonWithWhatWasKept(t *testing.T) {
 		"another fault as well":    plain("v", dropped, "k", null),
 	} {
 		outcome, p, rec := routeLarge(t, cells, rule)
-		if outcome != router.Rejected || p == nil || p.Reason != router.ReasonRowTooLarge || p.Rule != 0 || p.Topic != "topic.x" || p.Position != gtidText+"#5" {
+		if outcome != router.Rejected || p == nil || p.Reason != router.ReasonRowTooLarge || p.Rule != 0 ||
+			p.Topic != "topic.x" || p.Position != gtidText+"#5" {
 			t.Errorf("%s: %v, %+v", name, outcome, p)
 			continue
 		}

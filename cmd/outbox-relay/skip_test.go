@@ -24,8 +24,8 @@ func (r haltedRelay) Status() relay.Status {
 	return relay.Status{Name: r.name, Halt: &relay.HaltStatus{Position: r.position}}
 }
 
-func (r haltedRelay) Skip(_ context.Context, position string, deadLetter bool) (string, error) {
-	return fmt.Sprintln(r.name, position, deadLetter), nil
+func (r haltedRelay) Skip(_ context.Context, position string, how relay.SkipOptions) (string, error) {
+	return fmt.Sprintln(r.name, position, how.DeadLetter), nil
 }
 
 func TestSkipReachesExactlyOneOfSeveralSources(t *testing.T) {

@@ -16,6 +16,7 @@ import (
 	"outbox-relay/internal/app/inspect"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/mysql/lease"
+	"outbox-relay/internal/poisonrows"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/report"
 	"outbox-relay/relay"
@@ -211,18 +212,20 @@ func (r *Runner) Pause(ctx context.Context) (string, error) { return r.current()
 func (r *Runner) Resume(ctx context.Context) (string, error) { return r.current().Resume(ctx) }
 
 // Skip is relay.Relay.Skip.
-func (r *Runner) Skip(ctx context.Context, position string, deadLetter bool) (string, error) {
-	return r.current().Skip(ctx, position, deadLetter)
+func (r *Runner) Skip(ctx context.Context, position string, how relay.SkipOptions) (string, error) {
+	return r.current().Skip(ctx, position, how)
 }
 
 // Retry is relay.Relay.Retry.
-func (r *Runner) Retry(ctx context.Context, position string) (string, error) {
-	return r.current().Retry(ctx, position)
+func (r *Runner) Retry(ctx context.Context, position string, permit *poisonrows.Permit) (string, error) {
+	return r.current().Retry(ctx, position, permit)
 }
 
 // SkipTopic is relay.Relay.SkipTopic.
-func (r *Runner) SkipTopic(ctx context.Context, topic string, deadLetter bool) (string, error) {
-	return r.current().SkipTopic(ctx, topic, deadLetter)
+func (r *Runner) SkipTopic(
+	ctx context.Context, topic string, deadLetter bool, permit *poisonrows.Permit,
+) (string, error) {
+	return r.current().SkipTopic(ctx, topic, deadLetter, permit)
 }
 
 // Dismiss is relay.Relay.Dismiss.

@@ -54,7 +54,7 @@ func SkipStopped(
 	}
 	storing, cancel := context.WithTimeout(ctx, skipPatience)
 	defer cancel()
-	return r.Skip(storing, position, deadLetter)
+	return r.Skip(storing, position, relay.SkipOptions{DeadLetter: deadLetter})
 }
 
 // awaitHalt returns nil once r has halted, or an error that says why it will not.

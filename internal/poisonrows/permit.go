@@ -1,7 +1,6 @@
 package poisonrows
 
 import (
-	"context"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -96,28 +95,3 @@ func ReadPermit(r io.Reader) (*Permit, error) {
 	}
 	return &p, nil
 }
-
-type permitKey struct{}
-
-// WithPermit returns a context that carries a permit to relay.Retrier or relay.TopicSkipper. The permit cannot be a
-// parameter, because those interfaces are public and their methods must not change.
-func WithPermit(ctx context.Context, p *Permit) context.Context {
-	return context.WithValue(ctx, permitKey{}, p)
-}
-
-// PermitFromContext returns the permit that WithPermit has stored in ctx, or nil.
-func PermitFromContext(ctx context.Context) *Permit {
-	p, _ := ctx.Value(permitKey{}).(*Permit)
-	return p
-}
-
-type repairKey struct{}
-
-// WithRepair returns a context for relay.Skipper. It tells the relay that fix publishes the skipped rows from their
-// table, so the skip does not mean that they are discarded.
-func WithRepair(ctx context.Context) context.Context {
-	return context.WithValue(ctx, repairKey{}, true)
-}
-
-// IsRepair reports whether ctx comes from WithRepair.
-func IsRepair(ctx context.Context) bool { return ctx.Value(repairKey{}) != nil }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"outbox-relay/internal/poisonrows"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/relay"
@@ -25,6 +26,10 @@ type Runner interface {
 	Status() relay.Status
 	Pause(ctx context.Context) (string, error)
 	Resume(ctx context.Context) (string, error)
+	Skip(ctx context.Context, position string, how relay.SkipOptions) (string, error)
+	Retry(ctx context.Context, position string, permit *poisonrows.Permit) (string, error)
+	SkipTopic(ctx context.Context, topic string, deadLetter bool, permit *poisonrows.Permit) (string, error)
+	Dismiss(ctx context.Context, id string) (string, error)
 }
 
 // Options configure a Member. All fields except Logger are required.
@@ -188,31 +193,25 @@ func (m *Member) Resume(ctx context.Context) (string, error) {
 }
 
 // Skip ends the halt of the running relay; see relay.Relay.Skip.
-func (m *Member) Skip(ctx context.Context, position string, deadLetter bool) (string, error) {
-	return m.controlAs(func(s relay.Skipper) (string, error) {
-		return s.Skip(ctx, position, deadLetter)
-	})
+func (m *Member) Skip(ctx context.Context, position string, how relay.SkipOptions) (string, error) {
+	return m.control(func(r Runner) (string, error) { return r.Skip(ctx, position, how) })
 }
 
 // Retry tries the halted row of the running relay again; see relay.Relay.Retry.
-func (m *Member) Retry(ctx context.Context, position string) (string, error) {
-	return m.controlAs(func(retrier relay.Retrier) (string, error) {
-		return retrier.Retry(ctx, position)
-	})
+func (m *Member) Retry(ctx context.Context, position string, permit *poisonrows.Permit) (string, error) {
+	return m.control(func(r Runner) (string, error) { return r.Retry(ctx, position, permit) })
 }
 
 // SkipTopic discards the rows that wait for a stalled topic; see relay.Relay.SkipTopic.
-func (m *Member) SkipTopic(ctx context.Context, topic string, deadLetter bool) (string, error) {
-	return m.controlAs(func(s relay.TopicSkipper) (string, error) {
-		return s.SkipTopic(ctx, topic, deadLetter)
-	})
+func (m *Member) SkipTopic(
+	ctx context.Context, topic string, deadLetter bool, permit *poisonrows.Permit,
+) (string, error) {
+	return m.control(func(r Runner) (string, error) { return r.SkipTopic(ctx, topic, deadLetter, permit) })
 }
 
 // Dismiss removes a possible loss of the running relay; see relay.Relay.Dismiss.
 func (m *Member) Dismiss(ctx context.Context, id string) (string, error) {
-	return m.controlAs(func(d relay.Dismisser) (string, error) {
-		return d.Dismiss(ctx, id)
-	})
+	return m.control(func(r Runner) (string, error) { return r.Dismiss(ctx, id) })
 }
 
 // control applies an operator's request to the running relay. It refuses the request while a restart is pending.
@@ -224,16 +223,4 @@ func (m *Member) control(do func(Runner) (string, error)) (string, error) {
 		return "", errors.New("try again later: this source is restarting after an error: " + relay.Sentence(failure))
 	}
 	return do(r)
-}
-
-// controlAs is control for a request that needs the optional interface T. It returns errors.ErrUnsupported if the
-// running relay does not implement T.
-func (m *Member) controlAs[T any](do func(T) (string, error)) (string, error) {
-	return m.control(func(r Runner) (string, error) {
-		capable, ok := r.(T)
-		if !ok {
-			return "", errors.ErrUnsupported
-		}
-		return do(capable)
-	})
 }

@@ -33,7 +33,11 @@ func (s *script) open(reg prometheus.Registerer) (fleet.Runner, error) {
 	return &runner{script: s}, nil
 }
 
-type runner struct{ *script }
+type runner struct {
+	fleet.Runner // for the requests that no test sends
+
+	*script
+}
 
 func (r *runner) Run(ctx context.Context) error {
 	defer func() { r.ended = time.Now() }()

@@ -52,19 +52,15 @@ func serveSkip(w http.ResponseWriter, r *http.Request, chosen []Relay) {
 			"/skip needs position or topic, and source if there are several; dead_letter must be true or false")
 		return
 	}
-	if skipper, ok := chosen[0].(relay.TopicSkipper); ok && topic != "" {
-		servePermitted(w, r, func(ctx context.Context) (string, error) { return skipper.SkipTopic(ctx, topic, deadLetter) })
+	if topic != "" {
+		servePermitted(w, r, func(ctx context.Context, permit *poisonrows.Permit) (string, error) {
+			return chosen[0].SkipTopic(ctx, topic, deadLetter, permit)
+		})
 		return
 	}
-	skipper, ok := chosen[0].(relay.Skipper)
-	if !ok || topic != "" {
-		plain(w, http.StatusNotImplemented, "this relay cannot skip")
-		return
-	}
-	if r.URL.Query().Get("by") == "fix" { // without --give-up
-		r = r.WithContext(poisonrows.WithRepair(r.Context()))
-	}
-	serveStored(w, r, func(ctx context.Context) (string, error) { return skipper.Skip(ctx, position, deadLetter) })
+
+	how := relay.SkipOptions{DeadLetter: deadLetter, Repair: r.URL.Query().Get("by") == "fix"} // without --give-up
+	serveStored(w, r, func(ctx context.Context) (string, error) { return chosen[0].Skip(ctx, position, how) })
 }
 
 // serveRetry tries the halted row of one relay again. fix may send a permit for that row and later ones.
@@ -74,26 +70,24 @@ func serveRetry(w http.ResponseWriter, r *http.Request, chosen []Relay) {
 		plain(w, http.StatusBadRequest, "/retry needs position, and source if there are several")
 		return
 	}
-	retrier, ok := chosen[0].(relay.Retrier)
-	if !ok {
-		plain(w, http.StatusNotImplemented, "this relay cannot retry")
-		return
-	}
-
-	servePermitted(w, r, func(ctx context.Context) (string, error) { return retrier.Retry(ctx, position) })
+	servePermitted(w, r, func(ctx context.Context, permit *poisonrows.Permit) (string, error) {
+		return chosen[0].Retry(ctx, position, permit)
+	})
 }
 
 // servePermitted is serveStored for a request whose body may be a permit of fix.
-func servePermitted(w http.ResponseWriter, r *http.Request, do func(context.Context) (string, error)) {
+func servePermitted(
+	w http.ResponseWriter, r *http.Request, change func(context.Context, *poisonrows.Permit) (string, error),
+) {
+	var permit *poisonrows.Permit
 	if r.URL.Query().Has("permit") {
-		permit, err := poisonrows.ReadPermit(r.Body)
-		if err != nil {
+		var err error
+		if permit, err = poisonrows.ReadPermit(r.Body); err != nil {
 			plain(w, http.StatusBadRequest, quote.Terminal(err.Error()))
 			return
 		}
-		r = r.WithContext(poisonrows.WithPermit(r.Context(), permit))
 	}
-	serveStored(w, r, do)
+	serveStored(w, r, func(ctx context.Context) (string, error) { return change(ctx, permit) })
 }
 
 // serveDismiss removes a possible loss of one relay.
@@ -103,12 +97,7 @@ func serveDismiss(w http.ResponseWriter, r *http.Request, chosen []Relay) {
 		plain(w, http.StatusBadRequest, "/dismiss needs id, and source if there are several")
 		return
 	}
-	dismisser, ok := chosen[0].(relay.Dismisser)
-	if !ok {
-		plain(w, http.StatusNotImplemented, "this relay cannot dismiss")
-		return
-	}
-	serveStored(w, r, func(ctx context.Context) (string, error) { return dismisser.Dismiss(ctx, id) })
+	serveStored(w, r, func(ctx context.Context) (string, error) { return chosen[0].Dismiss(ctx, id) })
 }
 
 // serveStored responds with the outcome of a change to the checkpoint.

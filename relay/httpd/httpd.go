@@ -19,6 +19,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
+	"outbox-relay/internal/poisonrows"
+	"outbox-relay/internal/report"
 	"outbox-relay/internal/support/controltoken"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay"
@@ -45,11 +47,17 @@ type Options struct {
 	Logger *slog.Logger
 }
 
-// Relay is what a Server shows. *relay.Relay is one.
+// Relay is what a Server shows and controls. relay.Relay documents the methods that change something.
 type Relay interface {
 	Status() relay.Status
 	Pause(ctx context.Context) (string, error)
 	Resume(ctx context.Context) (string, error)
+	Skip(ctx context.Context, position string, how relay.SkipOptions) (string, error)
+	Retry(ctx context.Context, position string, permit *poisonrows.Permit) (string, error)
+	SkipTopic(ctx context.Context, topic string, deadLetter bool, permit *poisonrows.Permit) (string, error)
+	Dismiss(ctx context.Context, id string) (string, error)
+	// BeginRepair logs that fix has begun to work on a problem. end gets the result, or nil if fix has gone.
+	BeginRepair(id string) (end func(*report.Repair))
 }
 
 // Server is a listening HTTP server.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"net/http"
@@ -14,7 +15,9 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"outbox-relay/internal/poisonrows"
 	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/report"
 	"outbox-relay/relay"
 	"outbox-relay/relay/httpd"
 )
@@ -332,7 +335,13 @@ func TestOnlyProgramsOnThisMachineMayPause(t *testing.T) {
 		{"/retry", []string{httpd.ControlHeader, "1"}, 400, "needs position"},
 		{"/skip", []string{httpd.ControlHeader, "1"}, 400, "needs position"},
 		{"/skip?position=x&dead_letter=yes", []string{httpd.ControlHeader, "1"}, 400, "true or false"},
-		{"/skip?position=x", []string{httpd.ControlHeader, "1"}, 501, "cannot skip"},
+		{"/skip?position=x", []string{httpd.ControlHeader, "1"}, 200, "skip x {false false}"},
+		{"/skip?position=x&dead_letter=true", []string{httpd.ControlHeader, "1"}, 200, "skip x {true false}"},
+		{"/skip?position=x&by=fix", []string{httpd.ControlHeader, "1"}, 200, "skip x {false true}"},
+		{"/skip?topic=t&dead_letter=true", []string{httpd.ControlHeader, "1"}, 200, "skip topic t true false"},
+		{"/retry?position=x", []string{httpd.ControlHeader, "1"}, 200, "retry x false"},
+		{"/retry?position=x&permit", []string{httpd.ControlHeader, "1"}, 400, "permit"},
+		{"/dismiss?id=a", []string{httpd.ControlHeader, "1"}, 200, "dismiss a"},
 		{"/pause?source=orders", []string{httpd.ControlHeader, "1"}, 200, "paused\n"},
 	} {
 		if code, body := post(c.path, c.headers...); code != c.code || !strings.Contains(body, c.body) {
@@ -422,3 +431,19 @@ func TestThePageShowsNoZeroPendingRowsWhileRowsWait(t *testing.T) {
 		}
 	}
 }
+
+func (fixed) Skip(_ context.Context, position string, how relay.SkipOptions) (string, error) {
+	return fmt.Sprintln("skip", position, how), nil
+}
+
+func (fixed) Retry(_ context.Context, position string, permit *poisonrows.Permit) (string, error) {
+	return fmt.Sprintln("retry", position, permit != nil), nil
+}
+
+func (fixed) SkipTopic(_ context.Context, topic string, deadLetter bool, permit *poisonrows.Permit) (string, error) {
+	return fmt.Sprintln("skip topic", topic, deadLetter, permit != nil), nil
+}
+
+func (fixed) Dismiss(_ context.Context, id string) (string, error) { return "dismiss " + id, nil }
+
+func (fixed) BeginRepair(string) func(*report.Repair) { return func(*report.Repair) {} }

@@ -11,11 +11,6 @@ import (
 // maxRepairBytes bounds the id and the body of a request to /repair.
 const maxRepairBytes = 1024
 
-// repairLogger is a Relay that logs the work of fix.
-type repairLogger interface {
-	BeginRepair(id string) (end func(*report.Repair))
-}
-
 // serveRepair lets the relay's log tell what fix does. It changes nothing else. fix opens the request when it begins to
 // work on a problem, and sends the result as the body when it is done. If fix is killed, the body ends early.
 func serveRepair(w http.ResponseWriter, r *http.Request, chosen []Relay) {
@@ -24,13 +19,8 @@ func serveRepair(w http.ResponseWriter, r *http.Request, chosen []Relay) {
 		plain(w, http.StatusBadRequest, "/repair needs id, and source if there are several")
 		return
 	}
-	logger, ok := chosen[0].(repairLogger)
-	if !ok {
-		plain(w, http.StatusNotImplemented, "this relay does not log repairs")
-		return
-	}
 
-	end := logger.BeginRepair(id)
+	end := chosen[0].BeginRepair(id)
 	var result report.Repair
 	if err := json.NewDecoder(io.LimitReader(r.Body, maxRepairBytes)).Decode(&result); err != nil {
 		end(nil)

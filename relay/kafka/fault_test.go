@@ -181,7 +181,8 @@ func TestHaltsAtARefusedRecordAndHoldsWhatIsBehind(t *testing.T) {
 					t.Fatalf("record %d acknowledged %d times, want %d", s, h.acked[s], want)
 				}
 			}
-			if s := h.p.Stats(); len(s.Halted) != 1 || h.p.HaltedRecords() != s.InFlightRecords || len(s.Stalled) != 1 || s.Stalled[0].Reason != kafka.StallPoison {
+			if s := h.p.Stats(); len(s.Halted) != 1 || h.p.HaltedRecords() != s.InFlightRecords ||
+				len(s.Stalled) != 1 || s.Stalled[0].Reason != kafka.StallPoison {
 				t.Errorf("%+v", s)
 			}
 		})

@@ -166,14 +166,9 @@ func (t *Tail) Position() (*gtid.Set, json.RawMessage, error) {
 }
 
 // Updated reports whether the transactions read since the previous call of Updated have updated an outbox row or
-// altered an outbox table. If the source does not count updates, the result is always true, to be safe.
+// altered an outbox table.
 func (t *Tail) Updated() bool {
-	counter, ok := t.source.(interface{ Updates() uint64 })
-	if !ok {
-		return true
-	}
-
 	before := t.updates
-	t.updates = counter.Updates()
+	t.updates = t.source.Updates()
 	return t.updates > before
 }

@@ -279,3 +279,7 @@ type extraProblems struct{ f *fakes }
 
 func (extraProblems) Added(string)                  {}
 func (e extraProblems) Problems() []problem.Problem { return e.f.Problems }
+
+func (source) Servers(*gtid.Set) (json.RawMessage, error) { return nil, nil }
+
+func (source) Updates() uint64 { return 0 }

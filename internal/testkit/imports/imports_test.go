@@ -75,7 +75,7 @@ var rules = []rule{
 		"internal/kafka/txn", "internal/kafka/stall", "internal/kafka/kafkaread",
 	}},
 	{name: "relay/stdout", imports: []string{"router"}},
-	{name: "relay/fleet", imports: []string{"relay"}},
+	{name: "relay/fleet", imports: []string{"relay", "internal/poisonrows"}},
 	{name: "relay/httpd", imports: []string{"relay", "internal/report", "internal/poisonrows"}},
 	{name: "internal/problem/stored", imports: []string{
 		"binlog", "checkpoint", "internal/table/rulehistory", "internal/mysql/catalog",
