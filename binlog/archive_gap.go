@@ -11,6 +11,7 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/binlog/internal/wire"
 	"outbox-relay/internal/mysql/binlogfile"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/quote"
 )
 
@@ -96,7 +97,8 @@ func inaccessibleArchiveError(purged *SourceError, err error) *SourceError {
 	return &SourceError{
 		Reason: ReasonPurged, Retry: true,
 		Detail: purged.Detail + "; source.binlog_dir cannot be read: " + quote.Terminal(err.Error()),
-		Hint:   "give the relay's user read access to the directory and its files, or remove source.binlog_dir and restart",
+		Steps: problem.Hint(
+			"give the relay's user read access to the directory and its files, or remove source.binlog_dir and restart"),
 	}
 }
 

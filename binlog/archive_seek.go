@@ -7,6 +7,7 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/mysql/binlogfile"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/quote"
 )
 
@@ -38,7 +39,7 @@ func (c *Conn) archiveBefore(ctx context.Context, s *Server) (a *archive, unread
 	if err = a.refresh(ctx, c, s, c.positionKind(s), gtid.Origin{}); binlogfile.Inaccessible(err) {
 		return nil, nil, &SourceError{
 			Reason: ReasonPurged, Retry: true, Err: err, Detail: "source.binlog_dir cannot be read",
-			Hint: "give the relay's user read access to the directory, or remove source.binlog_dir and restart",
+			Steps: problem.Hint("give the relay's user read access to the directory, or remove source.binlog_dir and restart"),
 		}
 	} else if err != nil {
 		return nil, nil, err
@@ -102,7 +103,8 @@ func (c *Conn) archiveEarliest(ctx context.Context, s *Server) (*fileHead, error
 			return nil, &SourceError{
 				Reason: ReasonPurged, Retry: true, Err: f.Err,
 				Detail: "source.start: earliest would leave out " + quote.Terminal(f.Name) + " in source.binlog_dir",
-				Hint:   "replace the file with a copy that the relay can read, or remove the file to start without its rows",
+				Steps: problem.Hint(
+					"replace the file with a copy that the relay can read, or remove the file to start without its rows"),
 			}
 		}
 	}

@@ -431,7 +431,7 @@ func TestBinlogsThatWereMovedAwayLeadToAdviceThatWorks(t *testing.T) {
 			}
 			f.options.Login.BinlogDir, f.options.SkipGap = dir, true
 			halt := f.start(m).awaitHalt(binlog.ReasonPurged, "cannot open them")
-			advice := regexp.MustCompile(`PURGE BINARY LOGS TO '.*'`).FindString(halt.Hint)
+			advice := regexp.MustCompile(`PURGE BINARY LOGS TO '.*'`).FindString(halt.Steps.Line())
 			f.await("the rows", func(binlog.Status) bool { // a server keeps a file that it has just used
 				return m.Exec(t.Context(), advice) == nil && slices.Equal(f.keys, []string{"a", "b"})
 			})

@@ -17,6 +17,7 @@ import (
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/internal/mysql/servercheck"
+	"outbox-relay/internal/problem"
 )
 
 // This file asks a server about its binlog. The first part reads its settings and GTID sets (Server). The second lists
@@ -63,7 +64,7 @@ func Inspect(ctx context.Context, l mysqlconn.Login) (*Server, error) {
 func unsupportedServer(address, what string) error {
 	return &SourceError{
 		Reason: ReasonUnsupportedServer, Detail: "the server at " + address + " is " + what, Retry: true,
-		Hint: "point source.address at MySQL 5.7, MariaDB 10.11 or later",
+		Steps: problem.Hint("point source.address at MySQL 5.7, MariaDB 10.11 or later"),
 	}
 }
 

@@ -186,7 +186,7 @@ func (r *Reader) acceptServer(ctx context.Context, c *Conn) (*Server, *monitor, 
 	}
 	if a, b, found := r.watched.caseDuplicates(); found && s.FoldCase {
 		return nil, nil, &SourceError{
-			Reason: ReasonTableNames, Hint: "spell the table's name the same way in all rules",
+			Reason: ReasonTableNames, Steps: problem.Hint("spell the table's name the same way in all rules"),
 			Detail: fmt.Sprintf("%s and %s are one table on the server at %s, which ignores case in table names",
 				servercheck.Table(a), servercheck.Table(b), s.Address),
 		}

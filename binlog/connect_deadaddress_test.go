@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/problem"
 )
 
 const hintPurged = "copy the purged binlog files from a backup"
@@ -25,7 +26,7 @@ func purgedBesideADeadAddress(t *testing.T, addresses ...string) *SourceError {
 		t.Fatal(err)
 	}
 	tour.Next(t.Context())
-	err := tour.Failed(&SourceError{Reason: ReasonPurged, Hint: hintPurged, writable: true}, true)
+	err := tour.Failed(&SourceError{Reason: ReasonPurged, Steps: problem.Hint(hintPurged), writable: true}, true)
 	halt, ok := errors.AsType[*SourceError](err)
 	if !ok {
 		t.Fatalf("the round ended with %v", err)
@@ -36,7 +37,7 @@ func purgedBesideADeadAddress(t *testing.T, addresses ...string) *SourceError {
 func TestAGapBesideADeadAddressSaysHowToGetTheSnapshot(t *testing.T) {
 	for _, addresses := range [][]string{{"127.0.0.1:1", "127.0.0.1:2"}, {"db:3306"}} {
 		halt := purgedBesideADeadAddress(t, addresses...)
-		if !halt.Unconfirmed || !strings.Contains(halt.Hint, "remove that address from source.address") {
+		if !halt.Unconfirmed || !strings.Contains(halt.Steps.Line(), "remove that address from source.address") {
 			t.Errorf("%v: %+v", addresses, *halt)
 		}
 	}
@@ -46,16 +47,16 @@ func TestAGapBesideAReplicaSaysHowToReadIt(t *testing.T) {
 	tour := NewTour(mysqlconn.Login{}, []string{"127.0.0.1:1", "127.0.0.1:2"})
 	tour.refusedAt = time.Now().Add(-refusalPatience)
 	tour.Next(t.Context())
-	_ = tour.Failed(&SourceError{Reason: ReasonPurged, Hint: hintPurged, writable: true}, true)
+	_ = tour.Failed(&SourceError{Reason: ReasonPurged, Steps: problem.Hint(hintPurged), writable: true}, true)
 	err := tour.Failed(&notPrimaryError{tour.Next(t.Context()).At()}, false)
 	const want = "if the read-only server at 127.0.0.1:2 still has the binlogs, set source.read_from to any"
-	if halt, ok := errors.AsType[*SourceError](err); !ok || !strings.HasPrefix(halt.Hint, want) {
+	if halt, ok := errors.AsType[*SourceError](err); !ok || !strings.HasPrefix(halt.Steps.Line(), want) {
 		t.Errorf("the round ended with %#v", err)
 	}
 }
 
 func TestLocalhostIsOneServer(t *testing.T) {
-	if halt := purgedBesideADeadAddress(t, "localhost:3306"); halt.Unconfirmed || halt.Hint != hintPurged {
+	if halt := purgedBesideADeadAddress(t, "localhost:3306"); halt.Unconfirmed || halt.Steps.Line() != hintPurged {
 		t.Errorf("%+v", *halt)
 	}
 }

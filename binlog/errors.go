@@ -44,13 +44,13 @@ const (
 	ReasonGTIDOrder         Reason = "gtid_order"
 )
 
-// SourceError is a halt: a condition that stops the relay unless a policy covers it. Hint is a remedy that loses no
+// SourceError is a halt: a condition that stops the relay unless a policy covers it. Steps are a remedy that loses no
 // rows. The Reader treats most other errors as transient, and connects again.
 type SourceError struct {
 	Reason Reason
 	GTID   string // the transaction concerned, where there is one
 	Detail string
-	Hint   string
+	Steps  problem.Steps
 	Err    error
 	// Missing are unread transactions that the server cannot deliver; nil if they are unknown. Adding them to the
 	// position ends the error and drops their rows.
@@ -71,19 +71,18 @@ type SourceError struct {
 	// Copy is set with ReasonPurged if the position was saved on another server, of which this one may be a copy.
 	Copy bool
 
-	writable  bool              // the server takes writes, so waiting for another one may be in vain
-	unlogged  *unloggedRows     // what the server leaves out of its binlog, or nil
-	hintSteps problem.HintSteps // Hint as the steps from which advise wrote it
+	writable bool          // the server takes writes, so waiting for another one may be in vain
+	unlogged *unloggedRows // what the server leaves out of its binlog, or nil
 }
 
-// advise sets Hint from steps, and returns e.
+// advise sets Steps, and returns e.
 func (e *SourceError) advise(steps ...problem.Steps) *SourceError {
-	e.hintSteps = problem.SetHint(&e.Hint, slices.Concat(steps...))
+	e.Steps = slices.Concat(steps...)
 	return e
 }
 
-// Advice returns Hint as steps.
-func (e *SourceError) Advice() problem.Steps { return e.hintSteps.StepsFor(e.Hint) }
+// Advice implements problem.Adviser.
+func (e *SourceError) Advice() problem.Steps { return e.Steps }
 
 func (e *SourceError) Unwrap() error { return e.Err }
 
@@ -96,8 +95,8 @@ func (e *SourceError) Error() string {
 	if e.Err != nil {
 		fmt.Fprintf(&b, ": %v", e.Err)
 	}
-	if e.Hint != "" {
-		fmt.Fprintf(&b, "; %s", e.Hint)
+	if len(e.Steps) > 0 {
+		fmt.Fprintf(&b, "; %s", e.Steps.Line())
 	}
 	return b.String()
 }
@@ -138,7 +137,9 @@ func classify(err error, address, user string) error {
 		return err
 	}
 	refused := func(reason Reason, what, hint string) *SourceError {
-		return &SourceError{Reason: reason, Err: s, Detail: "the server at " + address + " " + what, Hint: hint, Retry: true}
+		return &SourceError{
+			Reason: reason, Err: s, Detail: "the server at " + address + " " + what, Steps: problem.Hint(hint), Retry: true,
+		}
 	}
 	switch {
 	case s.Code == codeNoPrivilege:

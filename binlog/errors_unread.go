@@ -8,6 +8,7 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/mysql/servercheck"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
 )
 
@@ -118,7 +119,7 @@ func (r *Reader) describeUnread(err error) {
 // its binlog, so continuing there skips nothing.
 func divergedError(s *Server, report *servercheck.Report, read, lost *gtid.Set) *SourceError {
 	e := &SourceError{
-		Reason: ReasonDiverged, Lost: lost, Hint: hintDiverged, writable: !s.ReadOnly,
+		Reason: ReasonDiverged, Lost: lost, Steps: problem.Hint(hintDiverged), writable: !s.ReadOnly,
 		Detail: fmt.Sprintf("the server at %s is missing transactions that the relay has already read: %s", s.Address,
 			lost),
 	}

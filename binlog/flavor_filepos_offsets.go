@@ -31,7 +31,7 @@ func offsetOf(file string, offset uint64) (gtid.GTID, error) {
 	if err != nil {
 		return at, &SourceError{
 			Reason: ReasonUnsupportedServer, Err: err, Detail: "the binlog cannot be read by file and offset",
-			Hint: "switch the server to gtid_mode=ON",
+			Steps: problem.Hint("switch the server to gtid_mode=ON"),
 		}
 	}
 	return at, nil

@@ -14,6 +14,7 @@ import (
 	"outbox-relay/binlog/internal/wire"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/servercheck"
+	"outbox-relay/internal/problem"
 )
 
 // MariaDB has neither gtid_executed nor gtid_purged. This file derives both sets from its GTID state and the headers of
@@ -34,7 +35,7 @@ func (c *Conn) readMariaDBState(ctx context.Context, s *Server) (err error) {
 		return &SourceError{
 			Reason: ReasonUnsupportedServer, Retry: true,
 			Detail: fmt.Sprintf("the server at %s keeps its binlog in %s (binlog_storage_engine)", s.Address, engine),
-			Hint:   "point source.address at a server that writes plain binlog files, or set source.mode to poll",
+			Steps:  problem.Hint("point source.address at a server that writes plain binlog files, or set source.mode to poll"),
 		}
 	}
 
@@ -207,7 +208,7 @@ func (f *mariaDBFlavor) afterTornFile(ctx context.Context, c *Conn, s *Server) (
 		err = &SourceError{
 			Reason: ReasonServerRefused, Missing: missing, Retry: true,
 			Detail: fmt.Sprintf("%s of the server at %s is cut off and is missing %s", f.torn.File, s.Address, missing),
-			Hint:   "add a server with intact binlogs to source.address",
+			Steps:  problem.Hint("add a server with intact binlogs to source.address"),
 		}
 	}
 	return file, before, err

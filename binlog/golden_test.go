@@ -38,7 +38,9 @@ func TestStatusGolden(t *testing.T) {
 			{binlog.ReasonPoll, "internal/table/pendingrows", "haltAt"},
 		} {
 			s.Sample("A halt that needs a server", func(tr *golden.Trouble) {
-				tr.SourceErr = &binlog.SourceError{Reason: c.reason, Detail: golden.Unavailable, Hint: golden.Unavailable}
+				tr.SourceErr = &binlog.SourceError{
+					Reason: c.reason, Detail: golden.Unavailable, Steps: problem.Hint(golden.Unavailable),
+				}
 			})
 			s.Wording(c.dir, c.function)
 		}

@@ -7,6 +7,7 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/mysql/servercheck"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/backoff"
 )
 
@@ -157,6 +158,6 @@ func (r *Reader) checkAllSent() error {
 		Reason: ReasonUnsent, Missing: missing,
 		Detail: fmt.Sprintf("the server at %s has executed transactions that it does not send, although the dump has "+
 			"reached %s:%d: %s", r.dump.conn.login().At(), r.dump.file, r.dump.pos, missing),
-		Hint: "point source.address at another server that has them, and restart",
+		Steps: problem.Hint("point source.address at another server that has them, and restart"),
 	}
 }

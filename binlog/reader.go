@@ -422,8 +422,8 @@ func (r *Reader) classifyRead(err error) error {
 	case errors.Is(err, rowbuf.ErrSpoolFull):
 		return &SourceError{
 			Reason: ReasonSpoolFull, GTID: r.openGTID(), Err: err, Detail: "a transaction does not fit into the spool",
-			Hint: "raise limits.spool, make sure that the disk of " + quote.Terminal(r.opts.SpoolDir) +
-				" has that much free space, and restart",
+			Steps: problem.Hint("raise limits.spool, make sure that the disk of " + quote.Terminal(r.opts.SpoolDir) +
+				" has that much free space, and restart"),
 		}
 	case errors.Is(err, rowbuf.ErrSpoolDisk):
 		return r.spoolDiskHalt(err)
@@ -449,8 +449,9 @@ func (r *Reader) classifyRead(err error) error {
 func (r *Reader) unreadableHalt(err error) *SourceError {
 	e := &SourceError{
 		Reason: ReasonCorrupt, GTID: r.openGTID(), Err: err,
-		Hint: "check the file with mysqlbinlog --verify-binlog-checksum, and point source.address at a server with " +
-			"intact binlogs",
+		Steps: problem.Hint(
+			"check the file with mysqlbinlog --verify-binlog-checksum, and point source.address at a server with " +
+				"intact binlogs"),
 		Detail: fmt.Sprintf("the binlog of %s cannot be read at %s:%d, %d times in a row",
 			r.dump.conn.login().At(), r.dump.file, r.dump.pos, r.retry.corrupt),
 	}
@@ -458,9 +459,10 @@ func (r *Reader) unreadableHalt(err error) *SourceError {
 	switch {
 	case errors.As(err, &window):
 		e.Reason = ReasonCompression
-		e.Hint = "set binlog_transaction_compression_level_zstd to 20 or lower on the server; " + hintInsertAgain
+		e.Steps = problem.Hint(
+			"set binlog_transaction_compression_level_zstd to 20 or lower on the server; " + hintInsertAgain)
 	case errors.Is(err, event.ErrNewer):
-		e.Reason, e.Hint = ReasonUnknownEvent, hintNewer
+		e.Reason, e.Steps = ReasonUnknownEvent, problem.Hint(hintNewer)
 	}
 	return e
 }

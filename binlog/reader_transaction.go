@@ -6,6 +6,7 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/binlog/internal/rowbuf"
+	"outbox-relay/internal/problem"
 )
 
 // Transaction is a result of Reader.Next. Despite its name it can cover any number of consecutive transactions, of
@@ -187,6 +188,6 @@ func (t *Transaction) corrupt(err error) error {
 		Reason: ReasonCorrupt, GTID: set.String(), Err: err,
 		Unread: lossAt(t.CommitMicros, "transaction "+set.String()+" was passed with a row that cannot be decoded"),
 		Detail: fmt.Sprintf("a row of %s.%s cannot be decoded", t.rows.entry.Table.Schema, t.rows.entry.Table.Name),
-		Hint:   "check the row with mysqlbinlog -vv, and report a bug if mysqlbinlog can read it",
+		Steps:  problem.Hint("check the row with mysqlbinlog -vv, and report a bug if mysqlbinlog can read it"),
 	}
 }

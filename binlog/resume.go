@@ -195,7 +195,8 @@ func (r *Reader) comparePosition(
 			Reason: ReasonFiltered, Missing: suspect, Retry: true,
 			Detail: fmt.Sprintf("the server at %s had a filter that may have dropped outbox rows from the transactions %s",
 				s.Address, suspect),
-			Hint: "add the primary to source.address and restart, so that the relay reads these transactions there",
+			Steps: problem.Hint(
+				"add the primary to source.address and restart, so that the relay reads these transactions there"),
 		}
 	}
 

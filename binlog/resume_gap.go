@@ -70,7 +70,7 @@ func (r *Reader) firstUnreadFile(ctx context.Context, c *Conn, s *Server) (strin
 			switch typ, info := e[eventType], e[eventInfo]; {
 			case strings.HasPrefix(typ, "Anonymous"):
 				return "", &SourceError{
-					Reason: ReasonGTIDMode, Hint: hintAnonymous, At: file + ":" + e[eventOffset],
+					Reason: ReasonGTIDMode, Steps: problem.Hint(hintAnonymous), At: file + ":" + e[eventOffset],
 					Missing: r.unreadThroughFile(ctx, c, file),
 					Detail: fmt.Sprintf("the binlog of the server at %s holds a transaction without GTID at %s:%s, "+
 						"which MySQL does not send to a client that reads by GTID", s.Address, file, e[eventOffset]),
@@ -167,9 +167,12 @@ func (c *Conn) explainRemovedFiles(ctx context.Context, err error) error {
 		Reason: ReasonPurged, Retry: true,
 		Detail: fmt.Sprintf("the server at %s lists binlogs before %s, but cannot open them",
 			c.login().At(), files[firstOnDisk].name),
-		Hint: "put the binlog files back; if they were deleted, or copied to source.binlog_dir, run PURGE BINARY LOGS TO " +
-			quoteFileName(files[firstOnDisk].name) +
-			" on that server, after which the relay either continues or reports which transactions are missing",
+		Steps: problem.Steps{
+			problem.Do("put the binlog files back"),
+			problem.Run(problem.Fix, "if they were deleted, or copied to source.binlog_dir, remove them from that server's "+
+				"list, after which the relay either continues or reports which transactions are missing",
+				"PURGE BINARY LOGS TO "+quoteFileName(files[firstOnDisk].name)+";"),
+		},
 	}
 }
 

@@ -253,8 +253,8 @@ func TestPassingUnreadRowsIsAPossibleLoss(t *testing.T) {
 			f.options.Start, _ = gtid.ParseSet("0-1-5")
 			halt := f.start(m).awaitHalt(binlog.ReasonDiverged, "it is a different server")
 			for _, advice := range []string{"checkpoint set", "snapshot", "outbox-relay verify"} {
-				if !strings.Contains(halt.Hint, advice) {
-					t.Errorf("%q does not name %s", halt.Hint, advice)
+				if !strings.Contains(halt.Steps.Line(), advice) {
+					t.Errorf("%q does not name %s", halt.Steps.Line(), advice)
 				}
 			}
 			wantLossOf(t, []loss.Loss{*halt.Unread}, loss.OtherServer, time.Time{}, time.Unix(1, 0))

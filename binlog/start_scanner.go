@@ -9,6 +9,7 @@ import (
 	"outbox-relay/binlog/internal/wire"
 	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/problem"
 )
 
 // scanAttempts is how many failures in a row end a scan. It uses one server, and the relay may have others.
@@ -140,8 +141,9 @@ func (c *Conn) scanAfter(ctx context.Context, s *Server, from *gtid.Set, done fu
 	if l := r.archive.unverifiedLossBefore(r.gtids.seen); l != nil {
 		return nil, &SourceError{
 			Reason: ReasonPurged, Retry: true, Detail: l.Detail,
-			Hint: "copy the missing files into source.binlog_dir, or use source.start: snapshot, which publishes the rows " +
-				"that are still in the tables",
+			Steps: problem.Hint(
+				"copy the missing files into source.binlog_dir, or use source.start: snapshot, which publishes the rows " +
+					"that are still in the tables"),
 		}
 	}
 	return r.committed(), nil

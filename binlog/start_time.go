@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/problem"
 )
 
 // This file finds the position at a time. The binlog has no index by time, so a binary search over the creation times
@@ -117,8 +118,9 @@ func (c *Conn) headReaching(ctx context.Context, s *Server, t time.Time) (*fileH
 				Reason: ReasonPurged, Retry: true,
 				Detail: fmt.Sprintf("the binlog of the server at %s %s to %s, not to %s", s.Address, reach,
 					complete.Add(time.Second).UTC().Format(time.RFC3339), t.UTC().Format(time.RFC3339)),
-				Hint: "copy any purged binlog files into source.binlog_dir; otherwise use that time or a later one, " +
-					"or use source.start: snapshot, which publishes the rows that are still in the tables",
+				Steps: problem.Hint(
+					"copy any purged binlog files into source.binlog_dir; otherwise use that time or a later one, " +
+						"or use source.start: snapshot, which publishes the rows that are still in the tables"),
 			}
 		}
 		before = time.Unix(int64(head.created), 0) // the archive may have the files of the backup's server

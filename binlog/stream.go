@@ -9,6 +9,7 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/binlog/internal/rowbuf"
 	"outbox-relay/binlog/internal/wire"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/quote"
 )
 
@@ -169,7 +170,7 @@ func (r *Reader) unexpectedEvent(format string, args ...any) error {
 
 // halt returns a halt that names the open transaction, which is what the operator can skip.
 func (r *Reader) halt(reason Reason, detail, hint string) error {
-	return &SourceError{Reason: reason, GTID: r.openGTID(), Detail: detail, Hint: hint}
+	return &SourceError{Reason: reason, GTID: r.openGTID(), Detail: detail, Steps: problem.Hint(hint)}
 }
 
 // requireTx returns a halt if an event of type t has arrived outside a transaction.
@@ -209,7 +210,9 @@ func (r *Reader) handleFormatDescription(ev *wire.Event) error {
 	format, err := event.ParseFormatDescription(ev.Body)
 	if err != nil {
 		detail := fmt.Sprintf("binlog %s has an unknown format", r.dump.file)
-		return &SourceError{Reason: ReasonUnsupportedServer, GTID: r.openGTID(), Detail: detail, Hint: hintNewer, Err: err}
+		return &SourceError{
+			Reason: ReasonUnsupportedServer, GTID: r.openGTID(), Detail: detail, Steps: problem.Hint(hintNewer), Err: err,
+		}
 	}
 	r.watched.setFormat(format)
 	return r.flavor.otherEvent(ev)
@@ -272,7 +275,7 @@ func (r *Reader) incidentHalt(body []byte, id, at string) error {
 		return fmt.Errorf("%w: %w", wire.ErrCorrupt, err)
 	}
 	return &SourceError{
-		Reason: ReasonIncident, GTID: id, At: at, Hint: hintInsertAgain,
+		Reason: ReasonIncident, GTID: id, At: at, Steps: problem.Hint(hintInsertAgain),
 		Detail: fmt.Sprintf("the server reports lost events: incident %d (%s) at %s",
 			inc.Number, quote.Terminal(string(inc.Message)), r.coordinates()),
 	}

@@ -65,7 +65,7 @@ func guessDoesNotOfferALaterCharset(t *testing.T, m *sandbox.MySQL) {
 		b.exec("ALTER TABLE o " + alter)
 		b.restart(func(*binlog.Options) {})
 		if b.rowMetadata() == "NO_LOG" {
-			guess := strings.Split(b.halt(binlog.ReasonColumnsUnknown, "a CHARSET unknown").Hint, "'")[1]
+			guess := strings.Split(b.halt(binlog.ReasonColumnsUnknown, "a CHARSET unknown").Steps.Line(), "'")[1]
 			guess = strings.Replace(guess, "unknown", "latin1", 1)
 			b.restart(func(o *binlog.Options) { o.AssumeColumns = []string{guess} })
 		}

@@ -354,7 +354,7 @@ func suggestedColumnsPublishTheRow(t *testing.T, m *sandbox.MySQL) {
 	b.write("UPDATE o SET n = 1", dialectRow)
 	b.exec(create)
 	b.restart(func(*binlog.Options) {})
-	guess := strings.Split(b.halt(binlog.ReasonColumnsUnknown, "may have changed").Hint, "'")[1]
+	guess := strings.Split(b.halt(binlog.ReasonColumnsUnknown, "may have changed").Steps.Line(), "'")[1]
 	b.restart(func(o *binlog.Options) { o.AssumeColumns = []string{guess} })
 	b.verify()
 }

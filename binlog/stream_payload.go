@@ -7,6 +7,7 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/internal/wire"
+	"outbox-relay/internal/problem"
 )
 
 // innerBuffer is the size of the largest event of a payload that is buffered. Larger ones are streamed.
@@ -79,7 +80,7 @@ func (r *Reader) handleInnerEvents(in io.Reader, payload *wire.Event) (*Transact
 
 func (r *Reader) haltInPayload(t event.Type) error {
 	return &SourceError{
-		Reason: ReasonUnknownEvent, GTID: r.current.gtid.String(), Hint: hintReport,
+		Reason: ReasonUnknownEvent, GTID: r.current.gtid.String(), Steps: problem.Hint(hintReport),
 		Detail: fmt.Sprintf("%s inside a compressed transaction, or with events after it, at %s", t, r.coordinates()),
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/binlog/internal/rowbuf"
 	"outbox-relay/binlog/internal/wire"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
 )
 
@@ -181,7 +182,7 @@ func (r *Reader) handleXAStatement(text []byte) (*Transaction, error) {
 func (r *Reader) unknownBranch(g gtid.GTID, name event.XABranch, what string) error {
 	if !r.opts.SkipUnknownXA {
 		return &SourceError{
-			Reason: ReasonUnknownXA, GTID: g.String(), Hint: hintInsertAgain,
+			Reason: ReasonUnknownXA, GTID: g.String(), Steps: problem.Hint(hintInsertAgain),
 			Detail: fmt.Sprintf("XA branch %s %s, so its outbox rows are unknown (source.on_unknown_xa: halt)", name, what),
 		}
 	}

@@ -239,5 +239,5 @@ func damaged(format string, args ...any) error {
 }
 
 func refuse(reason error, hint, format string, args ...any) *Error {
-	return &Error{Op: "reading checkpoint", Err: reason, Hint: hint, Detail: fmt.Sprintf(format, args...)}
+	return &Error{Op: "reading checkpoint", Err: reason, Steps: problem.Hint(hint), Detail: fmt.Sprintf(format, args...)}
 }

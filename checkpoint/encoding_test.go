@@ -126,7 +126,7 @@ func TestEncodingRefuses(t *testing.T) {
 				t.Errorf("got %v, want %v with %q", err, c.reason, c.text)
 			}
 			var typed *checkpoint.Error
-			if !errors.As(err, &typed) || typed.Hint == "" {
+			if !errors.As(err, &typed) || typed.Steps.Line() == "" {
 				t.Errorf("%v has no hint", err)
 			}
 		})

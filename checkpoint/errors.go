@@ -46,20 +46,18 @@ type Error struct {
 	Passing bool
 	// Denied is set if the account lacks a privilege or its password is refused. A retry succeeds once that is fixed.
 	Denied bool
-	// Hint says what an operator can do; may be empty. It is left out of the message, so that it can be shown separately.
-	Hint string
-
-	kept problem.HintSteps
+	// Steps say what an operator can do. They are left out of the message, so that they can be shown separately.
+	Steps problem.Steps
 }
 
-// Advise sets Hint from steps, whose commands then stay apart from their text. It returns e.
+// Advise sets Steps, and returns e.
 func (e *Error) Advise(steps ...problem.Step) *Error {
-	e.kept = problem.SetHint(&e.Hint, steps)
+	e.Steps = steps
 	return e
 }
 
-// Advice returns Hint as steps.
-func (e *Error) Advice() problem.Steps { return e.kept.StepsFor(e.Hint) }
+// Advice implements problem.Adviser.
+func (e *Error) Advice() problem.Steps { return e.Steps }
 
 // Error returns the message, without the hint.
 func (e *Error) Error() string {

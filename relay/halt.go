@@ -355,7 +355,7 @@ func Sentence(err error) string {
 
 func storeHint(err error) string {
 	if c, ok := errors.AsType[*checkpoint.Error](err); ok {
-		return c.Hint
+		return c.Steps.Line()
 	}
 	return ""
 }

@@ -23,8 +23,8 @@ const topicTimeout = 3 * time.Second
 
 // remedy returns the change that publishes the row.
 func (p *Poison) remedy() problem.Steps {
-	if p.Hint != "" {
-		return p.hintSteps.StepsFor(p.Hint)
+	if len(p.Steps) > 0 {
+		return p.Steps
 	}
 	if routed, ok := errors.AsType[*router.Poison](p.Err); ok {
 		return problem.Hint(ruleRemedy(routed))

@@ -11,6 +11,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/problem"
 	"outbox-relay/relay"
 )
 
@@ -111,7 +112,9 @@ func TestAHaltedRelayStandsByAfterATakeover(t *testing.T) {
 func TestAReadOnlyStoreIsNamedAndDoesNotMoveTheFirstPosition(t *testing.T) {
 	scenario(t, func(t *testing.T, g *rig) {
 		g.startsAtLatest()
-		g.place.fail = &checkpoint.Error{Op: "saving", Err: errors.New("read-only"), Passing: true, Hint: "promote it"}
+		g.place.fail = &checkpoint.Error{
+			Op: "saving", Err: errors.New("read-only"), Passing: true, Steps: problem.Hint("promote it"),
+		}
 		g.start()
 		after(time.Minute)
 		g.wantCause(relay.CauseCheckpoint, "read-only; promote it")

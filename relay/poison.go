@@ -41,17 +41,13 @@ type Poison struct {
 	//  - The sink's error, such as a sinkRejection, if the sink or Kafka rejected the record.
 	//  - A topicSkippedError, if the operator skipped the row's topic. It wraps a *router.Poison, although the router has
 	//    accepted the row.
-	Err  error
-	Hint string // advice that loses no rows; if empty, advice is derived from Reason and Err
+	Err   error
+	Steps problem.Steps // advice that loses no rows; if empty, advice is derived from Reason and Err
 
-	hintSteps problem.HintSteps // the steps from which Advise wrote Hint
 	// rowName identifies a row that has no ID by its primary key. It is unset if Kafka rejected the record, because the
 	// pump no longer has the row by then.
 	rowName poisonrows.Name
 }
-
-// Advise sets Hint to the text of steps. It also keeps the steps, so that their commands can be printed separately.
-func (p *Poison) Advise(steps ...problem.Step) { p.hintSteps = problem.SetHint(&p.Hint, steps) }
 
 // reasonParked is the reason for a valid record whose key is parked. The record becomes a dead letter only so that it
 // does not overtake an earlier dead letter of its key.
@@ -65,9 +61,9 @@ func poisonFromRouter(poison *router.Poison) *Poison {
 	}
 	switch poison.Reason {
 	case router.ReasonRowTooLarge:
-		p.Hint = "raise limits.row and restart"
+		p.Steps = problem.Hint("raise limits.row and restart")
 	case router.ReasonSchemaMismatch:
-		p.Hint = "register a schema that fits, or change the rule's schema settings, and reload"
+		p.Steps = problem.Hint("register a schema that fits, or change the rule's schema settings, and reload")
 	}
 	return p
 }

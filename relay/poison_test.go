@@ -30,7 +30,7 @@ func TestTheLogOfAHaltOffersToPublishTheRowBeforeDroppingIt(t *testing.T) {
 
 func TestTheLogOfAHaltAsksForAReloadOnlyWithoutFix(t *testing.T) {
 	bad := &Poison{Reason: "too_large", Table: "app.o", ID: "7"}
-	bad.Advise(problem.Do("raise the limit"), problem.Reload)
+	bad.Steps = problem.Steps{problem.Do("raise the limit"), problem.Reload}
 	for running, want := range map[*Relay]bool{nil: true, {}: false} {
 		text := (&HaltError{Poison: bad, relay: running, command: "skip"}).Error()
 		if strings.Contains(text, "then reload") != want || !strings.Contains(text, "raise the limit") {

@@ -14,6 +14,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/problem"
 	"outbox-relay/relay"
 )
 
@@ -149,7 +150,9 @@ func TestAPositionInTheOldestBinlogIsTold(t *testing.T) {
 func TestALackingPrivilegeForTheDistanceIsToldOnce(t *testing.T) {
 	scenario(t, func(t *testing.T, g *rig) {
 		k, log := g.watched()
-		k.say(binlog.Kept{}, &binlog.SourceError{Reason: binlog.ReasonPrivilege, Detail: "may not", Hint: "run GRANT"})
+		k.say(binlog.Kept{}, &binlog.SourceError{
+			Reason: binlog.ReasonPrivilege, Detail: "may not", Steps: problem.Hint("run GRANT"),
+		})
 		g.old(11, time.Second)
 		after(10 * time.Minute)
 		n := strings.Count(log.String(), "cannot read the binlog retention headroom")

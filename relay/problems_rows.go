@@ -140,9 +140,9 @@ func (u *updatedRowRecorder) adviseIfUpdated(err error, row *binlog.Row) {
 	// rowKey.IDs is the set with only this row's id, so its text is that id. list.IDs maps each stored id to a positive
 	// number.
 	if list := u.problems.Updated().Of(table); list != nil && list.IDs[rowKey.IDs.String()] > 0 {
-		halt.Poison.Advise(problem.Run(problem.Publish,
+		halt.Poison.Steps = problem.Steps{problem.Run(problem.Publish,
 			"an UPDATE has changed this row since its INSERT; to publish its final values, skip it and then run",
-			rowlist.PublishCommand(table)))
+			rowlist.PublishCommand(table))}
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/problem"
 	"outbox-relay/relay"
 )
 
@@ -411,7 +412,9 @@ func TestDamagedCheckpointIsRefused(t *testing.T) {
 // The servers of the store are away when the relay starts, and come back.
 func TestAStoreThatIsAwayAtTheStartIsWaitedFor(t *testing.T) {
 	scenario(t, func(t *testing.T, g *rig) {
-		g.place.blind = &checkpoint.Error{Op: "loading checkpoint", Err: errors.New("nothing listens"), Passing: true, Hint: "start it"}
+		g.place.blind = &checkpoint.Error{
+			Op: "loading checkpoint", Err: errors.New("nothing listens"), Passing: true, Steps: problem.Hint("start it"),
+		}
 		g.start()
 		after(time.Hour)
 		if s := g.relay.Status(); s.Ready || !strings.Contains(s.LastError, "nothing listens; start it") || len(g.opened) != 0 {

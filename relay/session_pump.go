@@ -261,7 +261,7 @@ func (p *pump) reject(ctx context.Context, d rowDecision) (enqueued bool, _ erro
 	case router.ReasonRowTooLarge:
 		poison.Size = int64(p.row.Size)
 	case router.ReasonMissingColumn, router.ReasonUndecodable:
-		poison.Advise(problem.Do(ruleRemedy(bad)), tableRemedy(bad.Table, &p.row))
+		poison.Steps = problem.Steps{problem.Do(ruleRemedy(bad)), tableRemedy(bad.Table, &p.row)}
 	}
 
 	// A dead letter must stay in the order of its key, so it goes through the sink. A halt or a discard takes effect at

@@ -10,6 +10,7 @@ import (
 	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/mysqlsession"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/table/rowscan"
 )
@@ -111,7 +112,7 @@ func (r *Reader) rememberFilter(s *binlog.Server, err error) error {
 		return &binlog.SourceError{
 			Reason: binlog.ReasonFiltered, Retry: true,
 			Detail: "the server at " + s.Address + " had a filter during this snapshot, so it may lack rows",
-			Hint:   "point source.address at the primary, or rebuild this replica; then restart the relay",
+			Steps:  problem.Hint("point source.address at the primary, or rebuild this replica; then restart the relay"),
 		}
 	}
 	return err

@@ -11,6 +11,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/table/rowscan"
 )
 
@@ -242,14 +243,14 @@ func (r *Reader) again(why ...any) error {
 func (r *Reader) refuse(t *Table, err error) error {
 	if fault, ok := errors.AsType[*Fault](t.asFault(err)); ok {
 		return &binlog.SourceError{
-			Reason: binlog.ReasonSnapshot, Detail: "table " + fault.Table + " " + fault.What, Hint: fault.Advice,
+			Reason: binlog.ReasonSnapshot, Detail: "table " + fault.Table + " " + fault.What, Steps: problem.Hint(fault.Advice),
 			Retry: true, // an ALTER TABLE can fix it
 		}
 	}
 	if mysqlconn.StatementWrong(err) {
 		return &binlog.SourceError{
 			Reason: binlog.ReasonSnapshot, Err: err, Detail: "cannot select the rows of table " + t.Name.String(),
-			Hint: "correct snapshot.where and snapshot.order_by in the table's rule", Retry: true,
+			Steps: problem.Hint("correct snapshot.where and snapshot.order_by in the table's rule"), Retry: true,
 		}
 	}
 	return fmt.Errorf("selecting the rows of table %s: %w", t.Name, err)

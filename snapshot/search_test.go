@@ -81,7 +81,7 @@ func TestALargeTableNeedsAnIndexToBeSortedByText(t *testing.T) {
 	table := snapshot.Table{Name: b.name("t"), OrderBy: "name"}
 	const statement = "`.`t` ADD INDEX (`name`)"
 	_, err := b.open(b.begin("t"), table).Next(b.ctx)
-	if halt, ok := errors.AsType[*binlog.SourceError](err); !ok || !strings.Contains(halt.Hint, statement) {
+	if halt, ok := errors.AsType[*binlog.SourceError](err); !ok || !strings.Contains(halt.Steps.Line(), statement) {
 		t.Errorf("got %v", err)
 	}
 	password := func(context.Context) (string, error) { return "relay", nil }

@@ -9,6 +9,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/value"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/table/rowscan"
 )
 
@@ -65,7 +66,7 @@ func (s *Step) NextRow(row *binlog.Row) (bool, error) {
 			return false, &binlog.SourceError{
 				Reason: binlog.ReasonSnapshot, Err: err,
 				Detail: fmt.Sprintf("cannot read a row of %s", s.r.plan.Name()),
-				Hint:   "report this as a bug, with the output of SHOW CREATE TABLE",
+				Steps:  problem.Hint("report this as a bug, with the output of SHOW CREATE TABLE"),
 			}
 		case err != nil:
 			c.err = err

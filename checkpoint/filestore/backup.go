@@ -20,7 +20,7 @@ func (s *Store) explainMissing() error {
 	if target, err := os.Readlink(s.path); err == nil {
 		return &checkpoint.Error{
 			Err: checkpoint.ErrLost, Detail: fmt.Sprintf("it is a symbolic link to %q, which does not exist", target),
-			Hint: "mount or restore that file, and set checkpoint.path to it",
+			Steps: problem.Hint("mount or restore that file, and set checkpoint.path to it"),
 		}
 	}
 	_, err := os.Lstat(s.backupPath())

@@ -166,8 +166,8 @@ func TestFailureDuringSave(t *testing.T) {
 			if !errors.As(err, &typed) || !errors.Is(err, syscall.ENOSPC) {
 				t.Fatalf("Save gave %v", err)
 			}
-			if typed.Path != target || !strings.Contains(typed.Hint, "disk is full") {
-				t.Errorf("path %q, hint %q", typed.Path, typed.Hint)
+			if typed.Path != target || !strings.Contains(typed.Steps.Line(), "disk is full") {
+				t.Errorf("path %q, hint %q", typed.Path, typed.Steps.Line())
 			}
 			want := "old"
 			if step == "sync directory" {

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/textfile"
 )
 
@@ -82,8 +83,9 @@ func (OS) Lock(path string) (io.Closer, error) {
 	if errors.Is(err, unix.EWOULDBLOCK) {
 		held := &checkpoint.Error{
 			Err: checkpoint.ErrHeld, Detail: holder(f),
-			Hint: "this is expected if that process is another instance of the same relay; if it is a relay with a " +
-				"different name, give it its own checkpoint.path",
+			Steps: problem.Hint(
+				"this is expected if that process is another instance of the same relay; if it is a relay with a " +
+					"different name, give it its own checkpoint.path"),
 		}
 		return nil, errors.Join(held, f.Close())
 	}

@@ -20,6 +20,7 @@ import (
 	"syscall"
 
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/problem"
 )
 
 // Options configure a [Store].
@@ -141,7 +142,7 @@ func (s *Store) save(ctx context.Context, c *checkpoint.Checkpoint, overwrite bo
 			Op: op, Path: s.path, Err: checkpoint.ErrFenced,
 			Detail: fmt.Sprintf("the stored fencing token is %d, but this instance's token is %d",
 				s.token, c.FencingToken),
-			Hint: "another instance of this relay has taken over, so this instance must stop",
+			Steps: problem.Hint("another instance of this relay has taken over, so this instance must stop"),
 		}
 	}
 	if err := s.replace(data, c.FencingToken); err != nil {
@@ -281,7 +282,7 @@ func (s *Store) failed(op string, err error) error {
 		full.Op, full.Path = op, s.path
 		return &full
 	}
-	return &checkpoint.Error{Op: op, Path: s.path, Err: err, Hint: hint(err)}
+	return &checkpoint.Error{Op: op, Path: s.path, Err: err, Steps: problem.Hint(hint(err))}
 }
 
 // hint returns the remedy for an operating system error, or "".

@@ -87,7 +87,7 @@ func TestStoreNeverOverwritesWhatItCannotTrust(t *testing.T) {
 			}
 			_, err := s.Load(t.Context())
 			var typed *checkpoint.Error
-			if !errors.Is(err, c.reason) || !errors.As(err, &typed) || typed.Path != o.Path || typed.Hint == "" {
+			if !errors.Is(err, c.reason) || !errors.As(err, &typed) || typed.Path != o.Path || typed.Steps.Line() == "" {
 				t.Errorf("Load gave %v, want %v with path and hint", err, c.reason)
 			}
 			if err := s.Save(t.Context(), storetest.Checkpoint(2)); !errors.Is(err, c.reason) {
@@ -248,7 +248,7 @@ func TestFailuresOfADiskHaveHints(t *testing.T) {
 func wantHint(t *testing.T, err, reason error, hint string) {
 	t.Helper()
 	var typed *checkpoint.Error
-	if !errors.As(err, &typed) || !strings.Contains(typed.Hint, hint) || reason != nil && !errors.Is(err, reason) {
+	if !errors.As(err, &typed) || !strings.Contains(typed.Steps.Line(), hint) || reason != nil && !errors.Is(err, reason) {
 		t.Errorf("got %v (%+v), want hint %q", err, typed, hint)
 	}
 }

@@ -96,18 +96,19 @@ func failed(ctx context.Context, op string, o *Options, err error) error {
 	case sarama.ErrUnsupportedCompressionType, sarama.ErrUnsupportedForMessageFormat, sarama.ErrInvalidMessage,
 		sarama.ErrInvalidRecord:
 		if o.codec != sarama.CompressionNone {
-			e.Hint = fmt.Sprintf("if the cluster does not support %s, set kafka.compression to none", o.codec)
+			e.Steps = problem.Hint(fmt.Sprintf("if the cluster does not support %s, set kafka.compression to none", o.codec))
 		}
 	case sarama.ErrNotEnoughReplicas, sarama.ErrNotEnoughReplicasAfterAppend:
-		e.Hint = "start the brokers that hold the topic's replicas, or lower the topic's min.insync.replicas"
+		e.Steps = problem.Hint("start the brokers that hold the topic's replicas, or lower the topic's min.insync.replicas")
 	case sarama.ErrLeaderNotAvailable:
-		e.Hint = "start the brokers that hold the partition's replicas"
+		e.Steps = problem.Hint("start the brokers that hold the partition's replicas")
 	case sarama.ErrConsumerCoordinatorNotAvailable:
-		e.Hint = "start any brokers that are down; on a cluster with fewer than three brokers, Kafka cannot create its " +
-			"transaction log by default, so lower the brokers' transaction.state.log.replication.factor and " +
-			"transaction.state.log.min.isr (to 1 for a single broker), and restart the brokers"
+		e.Steps = problem.Hint(
+			"start any brokers that are down; on a cluster with fewer than three brokers, Kafka cannot create its " +
+				"transaction log by default, so lower the brokers' transaction.state.log.replication.factor and " +
+				"transaction.state.log.min.isr (to 1 for a single broker), and restart the brokers")
 	case sarama.ErrInvalidTransactionTimeout:
-		e.Hint = "lower kafka.transaction_timeout, or raise the brokers' transaction.max.timeout.ms"
+		e.Steps = problem.Hint("lower kafka.transaction_timeout, or raise the brokers' transaction.max.timeout.ms")
 	}
 	return e
 }

@@ -72,7 +72,7 @@ func wantHint(t *testing.T, err, reason error, words ...string) {
 		t.Errorf("got %v, want %v", err, reason)
 	}
 	for _, w := range words {
-		if text := e.Error() + " | " + e.Hint; !strings.Contains(text, w) {
+		if text := e.Error() + " | " + e.Steps.Line(); !strings.Contains(text, w) {
 			t.Errorf("%q does not say %q", text, w)
 		}
 	}

@@ -32,8 +32,8 @@ func TestTopicIsCreatedWhenAPolicyRefusesItsTuning(t *testing.T) {
 	})
 	err := kafkastore.EnsureTopic(t.Context(), o)
 	wantHint(t, err, checkpoint.ErrUnfit, "--config cleanup.policy=compact")
-	if e := new(checkpoint.Error); errors.As(err, &e) && strings.Contains(e.Hint, "segment.bytes") {
-		t.Errorf("the hint repeats a refused setting: %s", e.Hint)
+	if e := new(checkpoint.Error); errors.As(err, &e) && strings.Contains(e.Steps.Line(), "segment.bytes") {
+		t.Errorf("the hint repeats a refused setting: %s", e.Steps.Line())
 	}
 	allowedConfigs.Store(1)
 	if in, err := kafkastore.Inspect(t.Context(), o); err != nil || in.Exists || in.Topic != nil {

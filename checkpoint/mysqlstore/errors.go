@@ -74,7 +74,8 @@ func (s *Store) failed(ctx context.Context, op string, err error) error {
 	var e *checkpoint.Error
 	if !errors.As(err, &e) {
 		e = &checkpoint.Error{Err: s.explain(err)}
-		e.Hint, e.Passing = s.classify(err)
+		hint, passing := s.classify(err)
+		e.Steps, e.Passing = problem.Hint(hint), passing
 		e.Denied = code(err) == codeLoginDenied || mysqlconn.AccessDenied(err)
 		if code(err) == codeDatabaseDenied || code(err) == codeTableDenied {
 			e.Advise(s.grantSteps()...).Denied = true

@@ -52,7 +52,7 @@ func wantHint(t *testing.T, err error, words ...string) {
 		t.Fatalf("got %v, want a *checkpoint.Error", err)
 	}
 	for _, w := range words {
-		if text := e.Error() + " | " + e.Hint; !strings.Contains(text, w) {
+		if text := e.Error() + " | " + e.Steps.Line(); !strings.Contains(text, w) {
 			t.Errorf("%q does not say %q", text, w)
 		}
 	}
@@ -183,7 +183,7 @@ func TestTheAdvisedCreateWorksWithoutTheDatabase(t *testing.T) {
 	if err := s.Save(t.Context(), storetest.Checkpoint(1)); !errors.As(err, &denied) {
 		t.Fatal(err)
 	}
-	_, create, _ := strings.Cut(denied.Hint, "yourself with: ")
+	_, create, _ := strings.Cut(denied.Steps.Line(), "yourself with: ")
 	must(t, m.Exec(t.Context(), strings.Split(create, "; ")...))
 	must(t, m.Exec(t.Context(), "GRANT SELECT, INSERT, UPDATE, DELETE ON "+schema+".* TO "+user))
 	must(t, s.Save(t.Context(), storetest.Checkpoint(1)))

@@ -75,26 +75,6 @@ func From(code Code, err error) Problem {
 	return p
 }
 
-// HintSteps is for public error types that have a string field Hint from an earlier release. The error type keeps a
-// HintSteps beside that field, so that it can still return the structured steps from which the hint was written.
-// HintSteps holds a pointer, because a slice field would make the error type impossible to compare with ==.
-type HintSteps struct{ steps *Steps }
-
-// SetHint stores the steps as a single line in *hint, and returns the HintSteps to keep beside that field.
-func SetHint(hint *string, steps Steps) HintSteps {
-	*hint = steps.Line()
-	return HintSteps{&steps}
-}
-
-// StepsFor returns the steps for the current value of the Hint field. If the field still has the text that SetHint
-// wrote, those are the original steps. If other code has set the field, its text becomes the only step.
-func (k HintSteps) StepsFor(hint string) Steps {
-	if k.steps == nil || k.steps.Line() != hint {
-		return Hint(hint)
-	}
-	return *k.steps
-}
-
 // CodedError attaches a problem code to an error. It is for cases in which the function that returns the error can
 // choose the code, and the caller that creates the problem cannot.
 type CodedError struct {

@@ -132,15 +132,16 @@ func (s *Sink) relayPoison(e *kafka.PoisonError) *relay.Poison {
 
 	p := &relay.Poison{Reason: e.Reason, Table: e.Table, ID: e.ID, Position: e.Position, Topic: e.Topic, Err: e}
 	if tooManyParked {
-		p.Advise(problem.Run(problem.Publish, "increase limits.parked_keys, or run", "outbox-relay dead-letter redrive"),
-			problem.Restart)
+		p.Steps = problem.Steps{problem.Run(problem.Publish, "increase limits.parked_keys, or run",
+			"outbox-relay dead-letter redrive"),
+			problem.Restart}
 	} else if tooLarge, ok := errors.AsType[admin.TopicLimitError](e); ok {
 		steps := problem.Steps{problem.Run(problem.Fix, "raise max.message.bytes of topic "+e.Topic+" with",
 			s.commands().AllowSize(e.Topic, e.Size)), problem.Reload}
 		if tooLarge.FitsWithGzip {
 			steps = append(problem.Steps{admin.UseGzip}, steps.After("or ")...)
 		}
-		p.Advise(steps...)
+		p.Steps = steps
 	}
 	return p
 }

@@ -12,6 +12,7 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/relay/kafka"
 	"outbox-relay/relay/preflight"
@@ -123,7 +124,10 @@ func TestFilesOfThisMachine(t *testing.T) {
 	expect(t, run(t, o), "spool", "space", preflight.Warning, "limits.spool allows 1.0 EiB", "lower limits.spool")
 
 	o = options(t)
-	o.ReadCheckpoint = stored(nil, &checkpoint.Error{Op: "loading checkpoint", Path: "/c", Err: checkpoint.ErrDamaged, Detail: "it is empty", Hint: "put a copy back"})
+	o.ReadCheckpoint = stored(nil, &checkpoint.Error{
+		Op: "loading checkpoint", Path: "/c", Err: checkpoint.ErrDamaged, Detail: "it is empty",
+		Steps: problem.Hint("put a copy back"),
+	})
 	expect(t, run(t, o), "checkpoint", "position", preflight.Failed, "loading checkpoint /c: damaged checkpoint: it is empty", "put a copy back")
 
 	o = options(t)

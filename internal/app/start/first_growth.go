@@ -14,6 +14,7 @@ import (
 	"outbox-relay/internal/kafka/kafkaread"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/mysqlsession"
+	"outbox-relay/internal/problem"
 	"outbox-relay/router"
 )
 
@@ -40,11 +41,12 @@ func CheckGrowth(ctx context.Context, cfg *config.Config, f setup.RunOptions) er
 	}
 	refusal.Err = setup.ConfigError(fmt.Sprintf("there is none, but the relay %s has a checkpoint for this server, "+
 		"and a new start would publish duplicates or skip rows", former.Name))
-	refusal.Hint = "to continue from that checkpoint, " + setup.RelayNameAdvice(cfg, former.Name)
+	resume := "to continue from that checkpoint, " + setup.RelayNameAdvice(cfg, former.Name)
 	if from := store.Checkpoint.Store; from != cfg.Checkpoint.Store {
-		refusal.Hint += ", and keep checkpoint.store: " + from + " until you move it with outbox-relay checkpoint move"
+		resume += ", and keep checkpoint.store: " + from + " until you move it with outbox-relay checkpoint move"
 	}
-	refusal.Hint += "; only if this is a new shard, such as a copy of that server, add relay_name: " + cfg.Name
+	refusal.Advise(problem.Do(resume),
+		problem.Do("only if this is a new shard, such as a copy of that server, add relay_name: "+cfg.Name))
 	return refusal
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/internal/kafka/kafkaread"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/readback/outboxread"
 )
 
@@ -39,10 +40,10 @@ func TestPlanReviewsTopics(t *testing.T) {
 }
 
 func TestBinlogErrorsGetTheAdviceOfAReplay(t *testing.T) {
-	halt := &binlog.SourceError{Detail: "a hole", Hint: "reset the checkpoint"}
+	halt := &binlog.SourceError{Detail: "a hole", Steps: problem.Hint("reset the checkpoint")}
 	for _, err := range []error{halt, outboxread.ErrPurged} {
 		got := withBinlogAdvice(fmt.Errorf("reading: %w", err)).Error()
-		if !strings.Contains(got, "--from table") || strings.Contains(got, halt.Hint) {
+		if !strings.Contains(got, "--from table") || strings.Contains(got, halt.Steps.Line()) {
 			t.Error(got)
 		}
 	}

@@ -104,9 +104,9 @@ func haltAt(table catalog.TableName, err error) error {
 	var advised *problem.Error
 	switch {
 	case errors.As(err, &advised) && !mysqlconn.Refused(err): // the table does not fit the configuration
-		halt.Err, halt.Hint = advised.Err, advised.Steps.Line()
+		halt.Err, halt.Steps = advised.Err, advised.Steps
 	case errors.As(err, new(*router.ColumnError)):
-		halt.Hint = "correct the rule or the table"
+		halt.Steps = problem.Hint("correct the rule or the table")
 	}
 	return halt
 }
