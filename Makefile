@@ -57,6 +57,7 @@ EACH      = --no-print-directory --keep-going --jobs=1
 CACHE     := $(or $(OUTBOX_RELAY_CACHE),$(or $(XDG_CACHE_HOME),$(HOME)/.cache)/outbox-relay)
 LINT      := v2.16.0
 LINTER    := $(CACHE)/tools/golangci-lint-$(LINT)
+DEADCODE  := golang.org/x/tools/cmd/deadcode@v0.54.0
 
 # Packages that start goroutines or are called by several.
 RACE      ?= ./relay/kafka ./binlog ./checkpoint/... ./relay/... ./internal/kafka/... \
@@ -97,10 +98,10 @@ test: need-servers ## Run the unit tests and the core scenarios on real servers 
 	@$(GOTEST) -exec '$(SELECT) core' $(LONGEST) $(PACKAGES)
 
 .PHONY: lint
-lint: ## Check formatting, line length, go vet, golangci-lint and the import rules
+lint: ## Check formatting, line length, go vet, golangci-lint, dead code and the import rules
 	@$(MAKE) $(EACH) $(LINTS)
 
-LINTS := lint-format lint-lines lint-tiers lint-vet lint-code lint-tools lint-imports
+LINTS := lint-format lint-lines lint-tiers lint-vet lint-code lint-tools lint-dead lint-imports
 .PHONY: $(LINTS)
 lint-format:
 	@unformatted=$$(gofmt -l $$(git ls-files '*.go')); \
@@ -115,6 +116,10 @@ lint-code: $(LINTER)
 	$(LINTER) run --timeout 1h ./...
 lint-tools: $(LINTER)
 	cd tools && $(LINTER) run --timeout 1h ./...
+lint-dead: export GOFLAGS := -pgo=off $(shell $(GO) env GOFLAGS)
+lint-dead:
+	@dead=$$($(GO) run $(DEADCODE) -filter='^outbox-relay' ./cmd/outbox-relay) || exit 1; \
+	  if [ -n "$$dead" ]; then echo "delete these functions, or move them into the tests:"; echo "$$dead"; exit 1; fi
 lint-imports:
 	$(GO) test -count=1 -vet=off ./internal/testkit/imports
 

@@ -343,6 +343,24 @@ func TestImports(t *testing.T) {
 	}
 }
 
+// deadcode, which make lint also runs, sees only the packages that the binary imports.
+func TestTheBinaryImportsEveryPackageOfTheDaemon(t *testing.T) {
+	t.Parallel()
+	out, err := exec.Command("go", "list", "-pgo=off", "-tags=failpoints", "-deps", module+"/cmd/outbox-relay").Output()
+	if err != nil {
+		t.Fatalf("go list: %v", err)
+	}
+	imported := strings.Fields(string(out))
+
+	for _, p := range list(t) {
+		name := strings.TrimPrefix(p.ImportPath, module+"/")
+		ofKit := name == "kit" || fits("kit/*", name)
+		if !ofKit && !anyFits(notForProduction, name) && !slices.Contains(imported, p.ImportPath) {
+			t.Errorf("nothing in the binary imports %s: delete it", name)
+		}
+	}
+}
+
 // TestFaultsAreFound sees that the check is able to fail.
 func TestFaultsAreFound(t *testing.T) {
 	t.Parallel()
