@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"time"
 
-	"outbox-relay/binlog/event"
 	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/mysqlsession"
@@ -49,12 +48,6 @@ func (c *Conn) Rows(ctx context.Context, timeout time.Duration, statement string
 // Query is like Rows, but returns only the first column of the first row, or "" if there is none.
 func (c *Conn) Query(ctx context.Context, timeout time.Duration, statement string) (string, error) {
 	return c.base().Query(ctx, timeout, statement)
-}
-
-// Columns returns a table's current columns as a TABLE_MAP with full metadata would have them. There are none if the
-// table is missing or the user has no privilege on it. It waits at most timeout.
-func (c *Conn) Columns(ctx context.Context, timeout time.Duration, name catalog.TableName) ([]event.Column, error) {
-	return catalog.Columns(ctx, c.base(), timeout, name)
 }
 
 // MatchingTables returns the tables that match a pattern now, sorted by name. It finds only tables on which the user

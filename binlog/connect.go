@@ -123,10 +123,7 @@ func (r *Reader) connectTo(ctx context.Context, l mysqlconn.Login) error {
 		r.dump.packets = wire.NewFilePackets(&d.stream, make([]byte, r.buf.size), r.beforeRead)
 		if m != nil {
 			r.health.publish(m.server, m.report, m.tableFindings...)
-			r.setStatus(func(s *Status) {
-				s.Problems = append(slices.Clip(s.Problems), warningArchive)
-				s.Warnings = problem.Lines(s.Problems)
-			})
+			r.setStatus(func(s *Status) { s.Warnings = append(slices.Clip(s.Warnings), warningArchive) })
 		}
 	} else {
 		r.dump.packets = wire.NewPackets(c.Conn.Conn.Conn, r.buf.size, r.beforeRead)

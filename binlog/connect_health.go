@@ -242,26 +242,28 @@ func (h *health) noteLogged(w *watched) {
 
 // publish shows the findings about the server being read in the status and the metrics, and logs the changes.
 func (h *health) publish(s *Server, report *servercheck.Report, more ...servercheck.Finding) {
-	var before, labels []string
-	var problems []problem.Problem
-	stale, counts := "", map[string]float64{}
+	var before, warnings []problem.Problem
+	var labels []string
+	var stale *problem.Problem
+	staleAt, counts := 0, map[string]float64{}
 	for _, f := range slices.Concat(report.Findings, more) {
 		if f.Severity < servercheck.Warning {
 			continue
 		}
 		p := warningAt(s, f)
-		problems = append(problems, p)
+		warnings = append(warnings, p)
 		counts[strings.ToLower(strings.ReplaceAll(f.Name, " ", "_"))]++
 		if f.Severity == servercheck.Stale || f.Severity == servercheck.Idle {
-			stale = quote.Terminal(p.Line())
+			stale, staleAt = &p, len(warnings)-1
 		}
 	}
+	if stale != nil { // the relay reports Stale too, and should list the cause once
+		warnings[staleAt] = stale.Following([]problem.Code{problem.SourceStale, problem.MySQLUnavailable}, problem.Implied)
+	}
 
-	warnings := problem.Lines(problems)
 	h.reader.setStatus(func(status *Status) {
 		before = status.Warnings
-		status.Warnings, status.Problems = warnings, problems
-		status.Stale = stale
+		status.Warnings, status.Stale = warnings, stale
 		status.ReplicaDelay = report.Delay
 		status.Idle = rank(report) == servercheck.Idle
 		for label := range counts {
@@ -276,9 +278,9 @@ func (h *health) publish(s *Server, report *servercheck.Report, more ...serverch
 	}
 	h.reader.metrics.replicaDelay.Set(report.Delay.Seconds())
 
-	for i, text := range warnings {
-		if !slices.Contains(before, text) {
-			h.reader.log.Warn("source check found a problem", "problem", quote.Terminal(problems[i].What),
+	for _, w := range warnings {
+		if !slices.ContainsFunc(before, func(old problem.Problem) bool { return old.What == w.What }) {
+			h.reader.log.Warn("source check found a problem", "problem", quote.Terminal(w.What),
 				"see", "outbox-relay status")
 		}
 	}

@@ -127,10 +127,10 @@ func TestAnUnhealthyReplicaDoesNotLookFine(t *testing.T) {
 		onServer(t, replica, "STOP REPLICA")
 		insertKeys(t, primary, "a")
 		both.awaitKeys("a")
-		alone.await("a stale source", func(s binlog.Status) bool { return strings.Contains(s.Stale, "START REPLICA") })
+		alone.await("a stale source", func(s binlog.Status) bool { return strings.Contains(staleText(s), "START REPLICA") })
 		onServer(t, replica, "START REPLICA")
 		alone.awaitKeys("a")
-		alone.await("recovery", func(s binlog.Status) bool { return s.Stale == "" && len(s.Warnings) == 0 })
+		alone.await("recovery", func(s binlog.Status) bool { return s.Stale == nil && len(s.Warnings) == 0 })
 	})
 	t.Run("delayed", func(t *testing.T) {
 		f := newFollower(t, replica).start(replica)

@@ -66,7 +66,7 @@ func TestChoosingBetweenAPrimaryAndItsReplica(t *testing.T) {
 	run("a detached replica is stale", func(t *testing.T, f *follower) {
 		onServer(t, replica, "STOP REPLICA", "RESET REPLICA ALL")
 		f.start(replica).awaitReading(replica)
-		f.await("a stale source", func(s binlog.Status) bool { return s.Idle && strings.Contains(s.Stale, "read-only") })
+		f.await("a stale source", func(s binlog.Status) bool { return s.Idle && strings.Contains(staleText(s), "read-only") })
 	})
 	run("an address that moved is followed", func(t *testing.T, f *follower) {
 		var target atomic.Pointer[sandbox.MySQL]
@@ -74,7 +74,7 @@ func TestChoosingBetweenAPrimaryAndItsReplica(t *testing.T) {
 		f.routeTo(target.Load)
 		f.start(replica).awaitReading(replica)
 		onServer(t, replica, "STOP REPLICA")
-		f.await("a stale source", func(s binlog.Status) bool { return s.Stale != "" })
+		f.await("a stale source", func(s binlog.Status) bool { return s.Stale != nil })
 		target.Store(primary)
 		insertKeys(t, primary, "a")
 		f.awaitKeys("a")
@@ -114,7 +114,7 @@ func TestChoosingBetweenAPrimaryAndItsReplica(t *testing.T) {
 		defer reconfigureReplica(t, replica, "SET GLOBAL replica_preserve_commit_order = ON")
 		f.await("a stale source", func(s binlog.Status) bool {
 			insertKeys(t, next, "a")
-			return strings.Contains(s.Stale, "does not receive the writes that are made on the server at "+next.Addr())
+			return strings.Contains(staleText(s), "does not receive the writes that are made on the server at "+next.Addr())
 		})
 	})
 	run("a balancer does not end the dump", func(t *testing.T, f *follower) {

@@ -30,7 +30,7 @@ func writeLocally(t *testing.T, node *sandbox.MySQL) {
 
 func (f *follower) awaitStale(text string) {
 	f.t.Helper()
-	f.await("a stale server: "+text, func(s binlog.Status) bool { return strings.Contains(s.Stale, text) })
+	f.await("a stale server: "+text, func(s binlog.Status) bool { return strings.Contains(staleText(s), text) })
 }
 
 func TestGaleraFailoverSkipsNoRows(t *testing.T) {
@@ -93,7 +93,7 @@ func TestGaleraNodeThatHidesWritesIsNotHealthy(t *testing.T) {
 	onServer(t, b, "SET GLOBAL wsrep_desync = ON")
 	f.awaitStale("Desynced")
 	onServer(t, b, "SET GLOBAL wsrep_desync = OFF")
-	f.await("a healthy node", func(s binlog.Status) bool { return s.Stale == "" })
+	f.await("a healthy node", func(s binlog.Status) bool { return s.Stale == nil })
 
 	onServer(t, b, "SET GLOBAL replicate_ignore_db = 'app'")
 	filtered := newFollower(t, b)

@@ -47,7 +47,7 @@ func TestGroupReplication(t *testing.T) {
 		onServer(t, secondary, "STOP GROUP_REPLICATION")
 		f.awaitReading(primary)
 		f.start(secondary).await("a stale source", func(s binlog.Status) bool {
-			return strings.Contains(s.Stale, "START GROUP_REPLICATION")
+			return strings.Contains(staleText(s), "START GROUP_REPLICATION")
 		})
 	})
 

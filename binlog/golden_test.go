@@ -11,7 +11,6 @@ import (
 	"outbox-relay/internal/mysql/servercheck"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
-	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/testkit/golden"
 )
 
@@ -110,7 +109,7 @@ func settingSamples(t *testing.T, s *golden.Section) {
 		s.Sample(c.title, func(tr *golden.Trouble) {
 			if tr.SourceErr = binlog.GoldenUnusable(golden.Server(), findings); tr.SourceErr == nil {
 				stale := binlog.GoldenWarningAt(golden.Server(), servercheck.Worst(findings))
-				tr.Source.Stale, tr.Source.Problems = quote.Terminal(stale.Line()), []problem.Problem{stale}
+				tr.Source.Stale = &stale
 			}
 		})
 	}

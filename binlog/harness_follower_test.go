@@ -198,7 +198,7 @@ func (f *follower) awaitStall(text string) {
 func (f *follower) awaitWarning(check, text string) {
 	f.t.Helper()
 	f.await("a warning with "+text, func(s binlog.Status) bool {
-		return len(s.Warnings) == 1 && strings.Contains(s.Warnings[0], text) && f.warningGauge(check) == 1
+		return len(s.Warnings) == 1 && strings.Contains(s.Warnings[0].Line(), text) && f.warningGauge(check) == 1
 	})
 }
 
@@ -215,4 +215,12 @@ func (f *follower) warningGauge(check string) float64 {
 		}
 	}
 	return 0
+}
+
+// staleText returns why the source is stale, or "".
+func staleText(s binlog.Status) string {
+	if s.Stale == nil {
+		return ""
+	}
+	return s.Stale.Line()
 }

@@ -168,12 +168,10 @@ type Status struct {
 	LookingUpColumns bool
 
 	// Warnings are the problems that the latest server checks found, each with its remedy. Do not modify the slice.
-	Warnings []string
-	// Problems are what Warnings were written from. Do not modify the slice.
-	Problems []problem.Problem
-	// Stale says why the server receives no new transactions, such as stopped replication; empty if it does. The
+	Warnings []problem.Problem
+	// Stale says why the server receives no new transactions, such as stopped replication; nil if it does. The
 	// server is still read because no better one is available, but reaching the end of its binlog proves nothing.
-	Stale string
+	Stale *problem.Problem
 	// Idle qualifies Stale: the server is read-only and has no source, like a former primary that is being drained.
 	Idle bool
 	// ReplicaDelay is how far the server lags behind its own source; 0 for a primary, or if it is unknown.
@@ -538,7 +536,7 @@ func (r *Reader) disconnect(err error) {
 	r.metrics.connected.Set(0)
 	r.setStatus(func(s *Status) {
 		s.Connected, s.Searching = false, false
-		s.Stale, s.Idle = "", false
+		s.Stale, s.Idle = nil, false
 		s.Since = time.Now()
 		s.noteFailure(err)
 	})

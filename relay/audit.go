@@ -50,10 +50,8 @@ type AuditStatus struct {
 	Unknown int64        `json:"unknown"`
 	Error   string       `json:"error,omitempty"`  // why the last pass failed
 	Tables  []AuditTable `json:"tables,omitempty"` // at most 100, those that are not covered first
-	// Warnings appear in Status.Warnings.
-	Warnings []string `json:"-"`
-	// Problems are what Warnings were written from.
-	Problems []problem.Problem `json:"-"`
+	// Warnings become part of Status.Problems.
+	Warnings []problem.Problem `json:"-"`
 	// Qualified begins Summary while other problems keep rows from Kafka, so it does not read as all clear.
 	Qualified string `json:"-"`
 }
@@ -212,6 +210,6 @@ func (s *session) doneWith(transactions *gtid.Set, at time.Time) bool {
 func (s *session) describeAudit(st *Status, found *problemCollector) {
 	if s.auditor != nil {
 		st.Audit = new(s.auditor.Status())
-		found.addWithWarning(st, problem.FromLines(st.Audit.Warnings, st.Audit.Problems, problem.AuditFailing)...)
+		found.add(st.Audit.Warnings...)
 	}
 }

@@ -20,6 +20,7 @@ import (
 	"outbox-relay/internal/cleanup/afterpublish"
 	"outbox-relay/internal/kafka/stall"
 	"outbox-relay/internal/mysql/lease"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/table/pendingrows"
@@ -355,7 +356,8 @@ func TestTheEndOfAStaleBinlogCountsOnlyWhileAnIdleServerIsDrained(t *testing.T) 
 	for _, idle := range []bool{false, true} {
 		for _, draining := range []bool{false, true} {
 			s := newIdleSession(t)
-			s.source.status.Stale, s.source.status.Idle, s.opts.UntilCaughtUp = "it is read-only", idle, draining
+			s.source.status.Stale = &problem.Problem{What: "it is read-only"}
+			s.source.status.Idle, s.opts.UntilCaughtUp = idle, draining
 
 			_ = s.in.handleTransaction(t.Context(), t.Context(), &binlog.Transaction{CaughtUp: true})
 			if got := s.isNearBinlogEnd(); got != (idle && draining) {

@@ -151,7 +151,7 @@ func storedSamples(s *golden.Section) {
 	rows := func(reason rowlist.Reason) (list rowlist.List) {
 		for _, id := range []string{"1042", "1043"} {
 			found := rowlist.Entry{Table: golden.Table, Reason: reason, Key: []string{"id"}, ID: loss.ID(id), Rows: 1}
-			list = list.With([]rowlist.Entry{found}, golden.Began)
+			list = list.WithAtMost(rowlist.MaxRows, []rowlist.Entry{found}, golden.Began)
 		}
 		return list
 	}
@@ -214,7 +214,4 @@ func warningSamples(s *golden.Section) {
 	s.Wording("internal/app", "awaitedRenames")
 
 	s.Sample("A dry run", func(tr *golden.Trouble) { tr.Options.SinkType = "stdout" })
-	s.Sample("A custom sink has a warning", func(tr *golden.Trouble) {
-		tr.Sink = &relay.SinkStats{Warnings: []string{"<the sink's text>"}}
-	})
 }

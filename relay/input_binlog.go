@@ -154,7 +154,7 @@ func (in *binlogInput) handleTransaction(read, enqueue context.Context, tx *binl
 	// the end of what was committed. The exception is a primary that was made read-only so that the relay can drain it.
 	source := in.Status()
 	drainsReadOnlyPrimary := source.Idle && p.opts.UntilCaughtUp
-	if source.Stale != "" && !drainsReadOnlyPrimary {
+	if source.Stale != nil && !drainsReadOnlyPrimary {
 		return nil
 	}
 	p.progress.reachedEnd(tx)

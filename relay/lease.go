@@ -107,7 +107,7 @@ func (r *Relay) describeStandby(st *Status, lease lease.State, list *problemColl
 	ownFile := !r.opts.SharedStore && r.opts.Check != nil && r.opts.OpenPoller == nil
 	storesDiffer := ownFile || r.history.storeUnshared.Load()
 	if st.Reason == "" && lease.Other && storesDiffer {
-		list.addWithWarning(st, problem.New(problem.StandbyUnfit,
+		list.add(problem.New(problem.StandbyUnfit,
 			"the active instance does not use this standby's checkpoint store, "+
 				"so a failover would publish duplicates", sharingSteps...))
 	}

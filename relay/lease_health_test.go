@@ -19,6 +19,7 @@ import (
 	"outbox-relay/internal/kafka/stall"
 	"outbox-relay/internal/mysql/lease"
 	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/wiring"
 	"outbox-relay/relay"
 )
@@ -92,7 +93,7 @@ func TestAnActiveRelayYieldsOnlyToAStandbyThatWouldDoBetter(t *testing.T) {
 				p.broken.Store(c.broken)
 				p.offered.Store(c.offered)
 				if c.stalled {
-					g.sink.stats.Stalled = []string{"stalled"}
+					g.sink.stats.Stalled = stalled("stalled")
 				}
 				g.start()
 				g.lease.set(func(*lease.State) { g.lease.give = false })
@@ -116,7 +117,7 @@ func TestADenialMovesTheLeaseOnlyAfterTheStandbyHasTestedForIt(t *testing.T) {
 					return wiring.DeniedError{Err: errors.New("not writable"), TestedEvery: testedEvery}
 				}
 				p.offered.Store(true)
-				g.sink.stats.Stalled = []string{"stalled"}
+				g.sink.stats.Stalled = stalled("stalled")
 				g.start()
 				g.lease.set(func(*lease.State) { g.lease.give = false })
 
@@ -202,7 +203,7 @@ func TestTheLeaseMovesPromptlyAndOnlyIfNothingHasChanged(t *testing.T) {
 	setStalled := func(g *rig, topics ...string) {
 		g.sink.mu.Lock()
 		defer g.sink.mu.Unlock()
-		g.sink.stats.Stalled = topics
+		g.sink.stats.Stalled = stalled(topics...)
 	}
 	for name, c := range map[string]struct {
 		then   func(context.Context, *rig, *peers)
@@ -260,7 +261,7 @@ func TestARelayWithTheOnlyCopyOfRowsDoesNotYieldAndSaysSoAtAStop(t *testing.T) {
 					return set(t, uuid+purged), nil
 				}
 				g.options.Logger, g.source.at = slog.New(slog.NewTextHandler(log, nil)), "db1:3306"
-				l.stats.Stalled = []string{"stalled"}
+				l.stats.Stalled = stalled("stalled")
 				g.start()
 				g.lease.set(func(*lease.State) { g.lease.give = false })
 				l.mu.Lock()
@@ -285,15 +286,19 @@ func TestARelayWithTheOnlyCopyOfRowsDoesNotYieldAndSaysSoAtAStop(t *testing.T) {
 
 func TestStatusReportsWarningsReplicaDelayAndStoppedReplication(t *testing.T) {
 	scenario(t, func(t *testing.T, g *rig) {
-		g.sink.stats.Warnings = []string{"old records"}
-		g.source.status.Store(&binlog.Status{Connected: true, Warnings: []string{"no table"}, ReplicaDelay: time.Minute})
+		g.sink.stats.Warnings = []problem.Problem{problem.New(problem.RuleWarning, "old records", problem.Do("b"))}
+		g.source.status.Store(&binlog.Status{
+			Connected: true, Warnings: []problem.Problem{problem.New(problem.SourceWarning, "no table", problem.Do("a"))},
+			ReplicaDelay: time.Minute,
+		})
 		g.start()
 		g.source.foreign(t, 11, true)
 		s := g.relay.Status()
-		if !s.Ready || s.CaughtUp || s.LagSeconds != 60 || !slices.Equal(s.Warnings, []string{"no table", "old records"}) {
+		want := []string{"no table; a", "old records; b"}
+		if !s.Ready || s.CaughtUp || s.LagSeconds != 60 || !slices.Equal(s.Warnings, want) {
 			t.Errorf("the status is %+v", s)
 		}
-		g.source.status.Store(&binlog.Status{Connected: true, Stale: "replication is stopped"})
+		g.source.status.Store(&binlog.Status{Connected: true, Stale: &problem.Problem{What: "replication is stopped"}})
 		after(10 * time.Second)
 		g.source.steps <- step{tx: &binlog.Transaction{CaughtUp: true}}
 		after(0)
@@ -303,4 +308,11 @@ func TestStatusReportsWarningsReplicaDelayAndStoppedReplication(t *testing.T) {
 		}
 		g.mustStop()
 	})
+}
+
+func stalled(messages ...string) (problems []problem.Problem) {
+	for _, m := range messages {
+		problems = append(problems, problem.New(problem.TopicStalled, m))
+	}
+	return problems
 }

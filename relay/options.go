@@ -87,9 +87,9 @@ type Options struct {
 	// PeekCheckpoint returns the error that loading the checkpoint would, without locking or fencing. If it is set, a
 	// standby without a checkpoint is not ready, and halts at a takeover instead of calling FirstPosition.
 	PeekCheckpoint func(ctx context.Context) error
-	// AfterPublish marks or deletes published rows. It is built from a configuration, and nil leaves the rows alone.
+	// AfterPublish marks or deletes published rows. nil leaves the rows alone.
 	AfterPublish *afterpublish.Options
-	// OpenPoller, which is built from a configuration, replaces OpenSource in poll mode.
+	// OpenPoller replaces OpenSource in poll mode.
 	OpenPoller func(hooks pendingrows.Hooks, reg prometheus.Registerer) (*pendingrows.Poller, error)
 	// Monitor runs while the relay is active, and returns when ctx ends. It may be nil.
 	Monitor func(ctx context.Context)
@@ -112,16 +112,16 @@ type Options struct {
 	FirstServers func() json.RawMessage
 	// Omitted returns the possible loss that starting at FirstPosition means, or nil. It may be nil.
 	Omitted func(ctx context.Context) *loss.Loss
-	// Review, which is built from a configuration, returns the problem of a start from c if Kafka is ahead of it, or
+	// Review returns the problem of a start from c if Kafka is ahead of it, or
 	// nil. first says that the store had no checkpoint. It may block for seconds, and may be nil.
 	Review func(ctx context.Context, c *checkpoint.Checkpoint, first bool) *problem.Problem
-	// ReviewIDs, which is built from a configuration, returns the problem of a row whose id is not above the highest
+	// ReviewIDs returns the problem of a row whose id is not above the highest
 	// one before it, or nil if no restart of MySQL 5.7 explains that. It may block for seconds, and may be nil.
 	ReviewIDs func(ctx context.Context, table string, before, row checkpoint.HighestID) *problem.Problem
-	// RaiseIDs, which is built from a configuration, returns the step that makes next the lowest id of a table's new
+	// RaiseIDs returns the step that makes next the lowest id of a table's new
 	// rows. It may be nil.
 	RaiseIDs func(table string, next uint64) problem.Step
-	// TopicIDs, which is built from a configuration, keeps Checkpoint.TopicIDs for the sink. It may be nil.
+	// TopicIDs keeps Checkpoint.TopicIDs for the sink. It may be nil.
 	TopicIDs interface {
 		Load(state string)
 		State() string
@@ -132,7 +132,7 @@ type Options struct {
 	// KafkaCluster returns the id of the cluster that the sink publishes to, or "" until it has connected. The
 	// checkpoint keeps it, and a change is a possible loss. It must not block, and may be nil.
 	KafkaCluster func() string
-	// NewAuditor, which is built from a configuration, returns the audit of a session. state is Checkpoint.Audit. If it
+	// NewAuditor returns the audit of a session. state is Checkpoint.Audit. If it
 	// is nil, nothing is audited and checkpoints lose that field.
 	NewAuditor func(state json.RawMessage, hooks AuditHooks) Auditor
 	// Isolation lets other topics flow while some are stalled. If nil, all stop once the in-flight buffer is full.
@@ -147,17 +147,17 @@ type Options struct {
 	CheckInterval time.Duration
 	// Origin is the Checkpoint.Origin of a first start.
 	Origin string
-	// RuleHistory, which is built from a configuration, keeps Checkpoint.RuleHistory. If it is nil, checkpoints lose that
+	// RuleHistory keeps Checkpoint.RuleHistory. If it is nil, checkpoints lose that
 	// field.
 	RuleHistory *rulehistory.Options
-	// Updates, which is built from a configuration, says which updates of rows are warned of. It may be zero.
+	// Updates says which updates of rows are warned of. It may be zero.
 	Updates rowdiff.Options
-	// DeadLetters, which is built from a configuration, lists the dead letters that wait. It may be nil.
+	// DeadLetters lists the dead letters that wait. It may be nil.
 	DeadLetters DeadLetterBacklog
-	// PendingRows, which is built from a configuration, lists the rows that marking has left. It may be nil.
+	// PendingRows lists the rows that marking has left. It may be nil.
 	PendingRows pendingRows
 
-	// Wiring holds all further parts that are built from a configuration. Other programs leave it zero.
+	// Wiring holds all further parts.
 	Wiring wiring.Relay
 }
 

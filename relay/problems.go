@@ -16,7 +16,7 @@ import (
 // is safe only in view of the whole: for example, "restart" must not be suggested while a restart would lose rows. Each
 // call of Status therefore creates a problemCollector, which works in three phases:
 // 1. The components add their problems. The collector removes unsafe steps, and adds the relay's flags (such as
-//    --config) to each command. Status.Warnings, the text field of earlier releases, gets some of the problems too.
+//    --config) to each command.
 // 2. finish calls problem.List, which sorts the problems and gives them ids. List merges a problem into the problem
 //    that causes it, or that has the same remedy. The merged problem becomes a line in the other's Effects, and its
 //    rows are counted there.
@@ -75,18 +75,10 @@ func (c *problemCollector) add(problems ...problem.Problem) {
 	}
 }
 
-// addWithWarning is like add, but also appends the problems' text to st.Warnings.
-func (c *problemCollector) addWithWarning(st *Status, problems ...problem.Problem) {
-	before := len(c.problems)
-	c.add(problems...)
-	st.Warnings = append(st.Warnings, problem.Lines(c.problems[before:])...)
-}
-
-// addStallWarning takes a problem p which says that the spool is full or failing, and appends p to st.Warnings. In the
-// list of problems, p gets no entry of its own: addStallEffects shows its text and steps as part of the stall.
-func (c *problemCollector) addStallWarning(st *Status, p problem.Problem) {
+// setStallEffect takes a problem p which says that the spool is full or failing. In the list of problems, p gets no
+// entry of its own: addStallEffects shows its text and steps as part of the stall.
+func (c *problemCollector) setStallEffect(p problem.Problem) {
 	p = c.withoutUnsafeSteps(p)
-	st.Warnings = append(st.Warnings, quote.Terminal(p.Line()))
 	c.stallEffect, c.stallSteps = p.What, p.Steps
 }
 
@@ -139,19 +131,20 @@ func (c *problemCollector) finish(st *Status) {
 	}
 
 	// List never returns nil, and gives every problem at least one step.
-	st.Problems = problem.List(st.Name, c.problems)
-	for i, p := range st.Problems {
+	list := problem.List(st.Name, c.problems)
+	for i, p := range list {
 		// WithFix adds the fix commands that can resolve the problem, and hides the manual steps that they replace.
-		st.Problems[i] = p.WithFix(c.opts.withFlags)
+		list[i] = p.WithFix(c.opts.withFlags)
 		// WithAnswer suggests "fix --nothing-deleted", which would be wrong if rows are known to have been deleted.
 		if !c.earlyDeletes.In(p.Rows.Table, p.Rows.From) {
-			st.Problems[i] = st.Problems[i].WithAnswer(c.opts.withFlags)
+			list[i] = list[i].WithAnswer(c.opts.withFlags)
 		}
 	}
 
 	if st.Stall != nil {
-		c.addStallEffects(st.Stall, st.Problems)
+		c.addStallEffects(st.Stall, list)
 	}
+	st.SetProblems(list)
 
 	// If the problems include rows that are not in Kafka, qualify rewrites the audit's summary to say so.
 	if st.Audit != nil {

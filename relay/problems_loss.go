@@ -47,12 +47,6 @@ type PossibleLoss struct {
 	Repair string `json:"repair_command,omitempty"`
 }
 
-// Warning returns the line for Status.Warnings.
-func (p PossibleLoss) Warning() string {
-	const includeRepair = false
-	return fmt.Sprintf("possible loss %s: %s; %s", p.ID, p.Message, p.commands().LossSteps(includeRepair).Line())
-}
-
 // Problem returns the loss as an entry for Status.Problems.
 func (p PossibleLoss) Problem() problem.Problem {
 	found := stored.OfLoss(p.Loss, p.commands())
@@ -72,12 +66,10 @@ func DescribeLoss(l loss.Loss, complete func(string) string) PossibleLoss {
 		c = c.Completed(complete)
 	}
 
-	p := PossibleLoss{Loss: l, Message: quote.Terminal(l.String()), Verify: c.Find, Repeat: c.Rewind, Dismiss: c.Dismiss}
-	// This JSON field keeps the form of earlier releases, in which --repair comes after the added flags.
-	if c.Publish != "" {
-		p.Repair = p.Verify + " --repair"
+	return PossibleLoss{
+		Loss: l, Message: quote.Terminal(l.String()),
+		Verify: c.Find, Repeat: c.Rewind, Repair: c.Publish, Dismiss: c.Dismiss,
 	}
-	return p
 }
 
 // lossState has the possible losses of one relay. It outlives sessions, and is safe for concurrent use.
@@ -215,7 +207,7 @@ func (r *Relay) describeLosses(st *Status, found *problemCollector) {
 	open, _ := r.history.losses.openAndStored()
 	for _, l := range open {
 		p := DescribeLoss(l, r.opts.CompleteAdvice)
-		st.PossibleLosses, st.Warnings = append(st.PossibleLosses, p), append(st.Warnings, p.Warning())
+		st.PossibleLosses = append(st.PossibleLosses, p)
 		if !slices.ContainsFunc(open, func(cause loss.Loss) bool { return cause.Explains(l) }) {
 			found.addWithFlagsSet(p.problemWithEffects(open)) // DescribeLoss has completed the commands
 		}

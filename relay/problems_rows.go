@@ -53,18 +53,6 @@ func DescribeUpdated(list *rowlist.TableRows, complete func(string) string) Upda
 	}
 }
 
-// Warning returns the line for Status.Warnings.
-func (u UpdatedRows) Warning() string { return u.Problem().Line() }
-
-// Problem returns the warning as an entry for Status.Problems.
-func (u UpdatedRows) Problem() problem.Problem {
-	return problem.Problem{
-		ID: u.ID, Code: problem.RowsUpdated, What: u.Message, Since: u.Since,
-		Rows:  problem.Rows{Count: u.Rows, Table: u.Table, FirstIDs: u.FirstIDs},
-		Steps: stored.Commands{Publish: u.Publish, Find: u.Verify, Dismiss: u.Dismiss}.UpdatedSteps(),
-	}
-}
-
 // updatedRowRecorder adds a session's updated rows to the checkpoint's row lists, and counts and logs them. The package
 // rowdiff finds those rows. Both methods run on the pump's goroutine.
 type updatedRowRecorder struct {

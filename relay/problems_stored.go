@@ -47,9 +47,7 @@ func (r *Relay) describeStoredProblems(st *Status, found *problemCollector) {
 	// withoutCorrectedRows hides the updated rows that a halt, a stall, a skip or a dead letter already reports.
 	found.add(stored.SessionProblems(r.opts.withoutCorrectedRows(c, st))...)
 	for _, n := range c.Updated {
-		u := DescribeUpdated(&n, r.opts.withFlags)
-		st.UpdatedRows = append(st.UpdatedRows, u)
-		st.Warnings = append(st.Warnings, u.Warning())
+		st.UpdatedRows = append(st.UpdatedRows, DescribeUpdated(&n, r.opts.withFlags))
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 	"outbox-relay/internal/kafka/hold"
 	"outbox-relay/internal/kafka/stall"
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/support/spool"
 )
 
@@ -22,7 +23,7 @@ func TestNoStepRestartsARelayThatHasTheOnlyCopy(t *testing.T) {
 		st := &Status{Stall: &StallStatus{}}
 		found := &problemCollector{opts: &Options{}, purgedRowsErr: onlyCopy}
 		found.add(problem.New(problem.TopicStalled, "topic late does not exist", problem.Do("create it")))
-		found.addStallWarning(st, spoolProblem(spool.ErrFull).After("all topics will soon wait, because "))
+		found.setStallEffect(spoolProblem(spool.ErrFull).After("all topics will soon wait, because "))
 		found.addWithFlagsSet((&HaltError{Poison: &Poison{Reason: "too_large"}, command: "skip"}).problem(time.Now()))
 		found.finish(st)
 		all := fmt.Sprint(st.Warnings, problem.Lines(st.Problems))
@@ -100,5 +101,17 @@ func TestThreeDeniedTopicsAreOneProblemWithOneCount(t *testing.T) {
 		if !p.Steps.Has(problem.Find) || shown.Has(problem.Find) == acceptedBefore {
 			t.Errorf("accepted before: %t; the trace command is misplaced in %+v", acceptedBefore, p.Steps)
 		}
+	}
+}
+
+func TestWarningsAreTheProblemsThatDoNotBlock(t *testing.T) {
+	t.Parallel()
+	var st Status
+	st.SetProblems([]problem.Problem{
+		{Code: problem.TopicStalled, What: "stalled", Blocks: true},
+		DescribeLoss(loss.Loss{ID: "1", Reason: loss.Purged}, nil).Problem(),
+	})
+	if len(st.Problems) != 2 || len(st.Warnings) != 1 || !strings.Contains(st.Warnings[0], "--repair") {
+		t.Errorf("the warnings are %q, of %d problems", st.Warnings, len(st.Problems))
 	}
 }

@@ -9,7 +9,6 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
-	"outbox-relay/internal/support/quote"
 	"outbox-relay/router"
 )
 
@@ -62,37 +61,26 @@ type SinkStats struct {
 	OldestAge time.Duration // how long the oldest of them has waited
 	// ParkedKeys counts keys whose records become dead letters until their earlier dead letters are redriven.
 	ParkedKeys int
-	Connected  []string // connected brokers; nil for a sink without servers
-	Stalled    []string // one message for each stalled topic
-	// Unreachable is why the sink has not worked since it started; empty once it has.
-	Unreachable string
-	LastError   string
+	Connected  []string          // connected brokers; nil for a sink without servers
+	Stalled    []problem.Problem // one for each stalled topic
+	// Unreachable is why the sink has not worked since it started; nil once it has.
+	Unreachable error
+	LastError   error
 	// LastAnswer is the time of the last response from a server, also while idle; zero if there was none.
 	LastAnswer time.Time
 	// Warnings describe conditions that need attention but do not stop publishing.
-	Warnings []string
+	Warnings []problem.Problem
 	// Throttled is set while a quota slows the sink, so that its commits may be late.
 	Throttled bool
-
-	// The remaining fields are optional. Problems has the structured form of Stalled and Warnings. LastErr and
-	// UnreachableErr are the errors whose texts are in LastError and Unreachable.
-	Problems                []problem.Problem
-	LastErr, UnreachableErr error
 	// Silent is set while no server is connected, and the latest attempt has failed.
 	Silent bool
 }
 
-// addStall adds p to Stalled. It appends to copies, because the slices may belong to the sink.
-func (s *SinkStats) addStall(p problem.Problem) {
-	s.Problems = append(slices.Clip(s.Problems), p)
-	s.Stalled = append(slices.Clip(s.Stalled), quote.Terminal(p.Line()))
-}
+// addStall adds p to Stalled. It appends to a copy, because the slice may belong to the sink.
+func (s *SinkStats) addStall(p problem.Problem) { s.Stalled = append(slices.Clip(s.Stalled), p) }
 
-// addWarning adds p to Warnings.
-func (s *SinkStats) addWarning(p problem.Problem) {
-	s.Problems = append(slices.Clip(s.Problems), p)
-	s.Warnings = append(slices.Clip(s.Warnings), quote.Terminal(p.Line()))
-}
+// addWarning is like addStall, for Warnings.
+func (s *SinkStats) addWarning(p problem.Problem) { s.Warnings = append(slices.Clip(s.Warnings), p) }
 
 // SinkHooks connect a sink to its session. All are safe for concurrent use and none blocks.
 type SinkHooks struct {

@@ -52,7 +52,7 @@ func (s *SinkStats) awaitSchema(topic string, since time.Time, err error) {
 		After(fmt.Sprintf("stalled since %s: topic %s is waiting for its schema: ", formatUTC(since), topic))
 	p.Reason, p.Topic, p.Since = "schema", topic, since.UTC()
 	s.addStall(p)
-	s.LastError, s.LastErr = quote.Terminal(p.Line()), nil
+	s.LastError = errors.New(quote.Terminal(p.Line()))
 }
 
 // waiting returns nil unless the pump waits for a schema, or has ended while it did. e may be nil.

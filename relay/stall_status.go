@@ -190,14 +190,14 @@ func (s *stalls) addToStatus(st *Status, bufferIsFull bool, found *problemCollec
 	summary.OthersFlow = summary.Blocked == ""
 	st.Stall = summary
 
-	// Say how the stall affects the other topics. addStallWarning sets found.stallEffect too, and also adds a warning.
+	// Say how the stall affects the other topics.
 	spoolStopsReading := h != nil && (h.lastEnqueueIs(enqueueSpoolFull) || h.budget.Refused())
 	switch {
 	case spoolStopsReading: // the spool had no room for the pump's latest record, or for the reader's next transaction
 		st.CaughtUp = false
-		found.addStallWarning(st, why.After("reading has stopped for all topics, because "))
+		found.setStallEffect(why.After("reading has stopped for all topics, because "))
 	case h != nil && h.report.Load().Err != nil: // the spool has failed, but the in-flight buffer still has room
-		found.addStallWarning(st, spoolProblem(h.report.Load().Err).After("all topics will soon wait, because "))
+		found.setStallEffect(spoolProblem(h.report.Load().Err).After("all topics will soon wait, because "))
 	case kafkaIsUp: // if all of Kafka is down, there are no other topics to speak of
 		found.stallEffect = describeOtherTopics(summary, time.UnixMicro(s.progress.lastAck.Load()))
 	}

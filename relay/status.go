@@ -9,7 +9,6 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/cleanup"
 	"outbox-relay/internal/problem"
-	"outbox-relay/internal/support/quote"
 )
 
 // Status is the state of a relay. It is the body of /status, and /readyz and the gauges are derived from it.
@@ -21,7 +20,7 @@ type Status struct {
 	// Version is that of the running program. The HTTP server fills it in.
 	Version string `json:"version,omitempty"`
 	// Problems has everything that needs an operator, each cause once. It is nil, and not empty, while none is known
-	// but Checking is not empty. It is also nil from a relay before 0.5.0.
+	// but Checking is not empty. Set it with SetProblems.
 	Problems []problem.Problem `json:"problems"`
 	// Checking has the codes of the problems that the relay is still checking for, which Problems may therefore omit.
 	Checking []problem.Code `json:"checking,omitempty"`
@@ -51,11 +50,11 @@ type Status struct {
 
 	// Halt has the parts of Halted as fields.
 	Halt *HaltStatus `json:"halt,omitempty"`
-	// Warnings of the source and the sink need attention but do not affect readiness.
+	// Warnings has one line for each of the Problems that does not block publishing.
 	Warnings []string `json:"warnings,omitempty"`
-	// PossibleLosses are among the Warnings too.
+	// PossibleLosses has the details of those Problems that are possible losses.
 	PossibleLosses []PossibleLoss `json:"possible_losses,omitempty"`
-	// UpdatedRows are among the Warnings too.
+	// UpdatedRows has the details of those Problems that are about updated rows.
 	UpdatedRows []UpdatedRows `json:"updated_rows,omitempty"`
 	// Audit is nil unless the relay is active and audits.
 	Audit *AuditStatus `json:"audit,omitempty"`
@@ -164,7 +163,7 @@ func (r *Relay) Status() Status {
 			st.Checkpoint.Error = problem.From(problem.CheckpointFailing, storeErr).Completed(r.opts.withFlags).Line()
 		}
 		st.LastError = cmp.Or(st.Halted, st.LeaseErr, st.Checkpoint.Error, Sentence(r.health.probeFailure()))
-		found.addWithWarning(&st, r.standbyWarnings()...)
+		found.add(r.standbyWarnings()...)
 		e := observations{probe: r.health.probeResult(), probeFailingSince: r.health.failureBegan(), store: storeErr}
 		found.setReadiness(&st, blockersWithoutSession(&st, lease, waiting != notWaiting, e))
 		if standsBy := lease.Other || waiting != notWaiting; standsBy && st.Halted == "" {
@@ -212,20 +211,19 @@ func (r *Relay) Status() Status {
 	return st
 }
 
+// SetProblems sets Problems, and derives Warnings from them.
+func (s *Status) SetProblems(list []problem.Problem) {
+	s.Problems = list
+	s.Warnings = problem.Lines(slices.DeleteFunc(slices.Clone(list), func(p problem.Problem) bool { return p.Blocks }))
+}
+
 // describe fills in the fields that only an active instance has.
 func (s *session) describe(st *Status, src binlog.Status, sink SinkStats, found *problemCollector) {
 	caughtUp := s.progress.atEnd(3 * s.opts.Heartbeat) // first, so that p has everything that was read by then
 	p := s.tracker.Position()
 	st.Role = RoleActive
 
-	for _, w := range problem.FromLines(src.Warnings, src.Problems, problem.SourceWarning) {
-		if quote.Terminal(w.Line()) == src.Stale {
-			w = w.Following([]problem.Code{problem.SourceStale, problem.MySQLUnavailable}, problem.Implied)
-		}
-		found.addWithWarning(st, w)
-	}
-	found.addWithWarning(st, problem.FromLines(sink.Warnings, sink.Problems, problem.Other)...)
-	found.addWithWarning(st, s.ruleWarnings.problems()...)
+	found.add(slices.Concat(src.Warnings, sink.Warnings, s.ruleWarnings.problems())...)
 
 	st.Source = SourceStatus{
 		Connected: src.Connected, Searching: src.Searching, Address: src.Address, Since: src.Since,
@@ -237,15 +235,18 @@ func (s *session) describe(st *Status, src binlog.Status, sink SinkStats, found 
 	st.Sink = SinkStatus{
 		InFlightRecords: sink.Records, InFlightBytes: sink.Bytes, InFlightTransactions: p.InFlight,
 		OldestSeconds: sink.OldestAge.Seconds(), ParkedKeys: sink.ParkedKeys,
-		Connected: sink.Connected, Stalled: sink.Stalled, LastError: sink.LastError,
+		Connected: sink.Connected, Stalled: problem.Lines(sink.Stalled),
+	}
+	if sink.LastError != nil {
+		st.Sink.LastError = sink.LastError.Error()
 	}
 
 	// following means that the relay receives new transactions as they are committed.
-	following := src.Connected && src.Stale == "" && st.Halt == nil
+	following := src.Connected && src.Stale == nil && st.Halt == nil
 	st.CaughtUp = following && caughtUp && src.ReplicaDelay <= 3*s.opts.Heartbeat
 	blocked := following && !caughtUp && s.stalls.bufferFull(sink.OldestAge)
 	if blocked {
-		found.addWithWarning(st, readingStopped(s.stalls.exactlyOnce))
+		found.add(readingStopped(s.stalls.exactlyOnce))
 	}
 
 	// The tracker knows nothing of held rows, of tables that cannot be polled, or of the binlog that waits for a

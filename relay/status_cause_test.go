@@ -39,7 +39,9 @@ func TestAReadOnlyPrimaryIsOneProblem(t *testing.T) {
 		st := &Status{LastAckedAt: time.Now()}
 		st.Checkpoint = CheckpointStatus{SavedAt: time.Now().Add(-time.Minute), Error: "cannot save"}
 		e := observations{
-			src:   binlog.Status{Connected: true, Address: "db1:3306", Stale: "no new rows", Idle: c.idle},
+			src: binlog.Status{
+				Connected: true, Address: "db1:3306", Stale: &problem.Problem{What: "no new rows"}, Idle: c.idle,
+			},
 			store: &checkpoint.Error{Err: errors.New("cannot save"), Passing: c.transient},
 		}
 

@@ -15,7 +15,7 @@ func TestARefusedKafkaLoginIsNotCalledUnreachable(t *testing.T) {
 		"login": "authentication with Kafka fails: ", "refused": "Kafka cannot be reached: ",
 	} {
 		err := fmt.Errorf("broker 1: %w", &conn.Error{Cause: cause})
-		sink := SinkStats{Silent: true, LastAnswer: time.Now(), LastErr: err}
+		sink := SinkStats{Silent: true, LastAnswer: time.Now(), LastError: err}
 		if p, _ := kafkaOutage(time.Hour, &Status{}, sink); !strings.HasPrefix(p.What, want) {
 			t.Errorf("%s: got %q, want it to start with %q", cause, p.What, want)
 		}

@@ -32,7 +32,9 @@ func TestWhichChecksOfASessionHaveNoResult(t *testing.T) {
 			[]problem.Code{problem.TopicStalled, problem.KafkaUnavailable},
 		},
 		"a record waits for a stalled topic": {
-			func(_ *session, _ *Status, sink *SinkStats) { sink.OldestAge, sink.Stalled = time.Hour, []string{"a"} }, nil,
+			func(_ *session, _ *Status, sink *SinkStats) {
+				sink.OldestAge, sink.Stalled = time.Hour, []problem.Problem{{What: "a"}}
+			}, nil,
 		},
 		"a polled table is retried": {
 			func(s *session, _ *Status, _ *SinkStats) { s.progress.tableWaitingSince.Store(1) },

@@ -52,22 +52,33 @@ func (c *rowProblemCollector) series(
 ) map[rowProblem]bool {
 	all := map[rowProblem]bool{}
 	for _, p := range listed {
+		var reasons []string
 		switch p.Code {
 		case problem.PossibleLoss:
-			all[rowProblem{code: p.Code, reason: p.Reason}] = true
-		case problem.RowsPending:
-			all[rowProblem{code: p.Code, table: c.tables.Of(p.Rows.Table)}] = true
+			reasons = []string{p.Reason}
 		case problem.DeadLetters:
 			for _, reason := range ofLetters {
-				all[rowProblem{code: p.Code, reason: c.reasons.Of(strings.ToValidUTF8(reason, "?"))}] = true
+				reasons = append(reasons, c.reasons.Of(strings.ToValidUTF8(reason, "?")))
 			}
 		case problem.RowsSkipped:
 			if notice := skipped.Of(p.Rows.Table); notice != nil {
 				for _, reason := range notice.Reasons {
-					all[rowProblem{code: p.Code, reason: string(reason)}] = true
+					reasons = append(reasons, string(reason))
 				}
 			}
+		case problem.RowsPending:
+			all[rowProblem{code: p.Code, table: c.tables.Of(p.Rows.Table)}] = true
+			continue
 		default: // its alert has no label of its own, or another gauge
+			continue
+		}
+
+		// The alert depends on the series, so a problem needs one before its reason is known.
+		if len(reasons) == 0 {
+			reasons = []string{""}
+		}
+		for _, reason := range reasons {
+			all[rowProblem{code: p.Code, reason: reason}] = true
 		}
 	}
 	return all

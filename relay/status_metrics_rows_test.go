@@ -34,3 +34,13 @@ func TestOnlyListedProblemsLabelTheAlerts(t *testing.T) {
 		}
 	}
 }
+
+func TestAProblemWithoutAKnownReasonStillRaisesItsAlert(t *testing.T) {
+	t.Parallel()
+	for _, code := range []problem.Code{problem.PossibleLoss, problem.RowsSkipped, problem.DeadLetters} {
+		got := new(rowProblemCollector).series([]problem.Problem{{Code: code}}, nil, nil)
+		if !maps.Equal(got, map[rowProblem]bool{{code: code}: true}) {
+			t.Errorf("%s has the series %v", code, got)
+		}
+	}
+}

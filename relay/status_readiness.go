@@ -1,7 +1,6 @@
 package relay
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -185,8 +184,8 @@ func sourceBlockers(patience time.Duration, e observations, leaseLost bool) []bl
 			down.After("every connection to the source has failed since "+formatUTC(src.FailingSince)+": "))}
 	case !src.Connected && src.Address == "":
 		return []blocker{starting("starting: connecting to the source")}
-	case src.Stale != "":
-		stale := problem.FromLines([]string{src.Stale}, src.Problems, problem.SourceStale)[0]
+	case src.Stale != nil:
+		stale := *src.Stale
 		stale.Code = problem.SourceStale
 		return []blocker{blocking(CauseSource, stale)}
 	case !src.Connected && src.LastError != nil:
@@ -200,14 +199,14 @@ func sinkBlockers(patience time.Duration, st *Status, sink SinkStats) (found []b
 	if p, down := kafkaOutage(patience, st, sink); down {
 		found = append(found, blocking(CauseKafka, p))
 	}
-	for _, p := range problem.FromLines(sink.Stalled, sink.Problems, problem.TopicStalled) {
+	for _, p := range sink.Stalled {
 		if p.Follows == nil {
 			p = p.Following([]problem.Code{problem.KafkaUnavailable}, problem.Implied)
 		}
 		found = append(found, blocking(CauseTopic, p))
 	}
 	if sink.Records > 0 && sink.OldestAge > stuckAfter && time.Since(st.LastAckedAt) > stuckAfter {
-		stuck := problemOrText(problem.PublishingStuck, sink.LastErr, sink.LastError)
+		stuck := problemOrText(problem.PublishingStuck, sink.LastError, "")
 		if stuck.What != "" {
 			stuck = stuck.After(": ")
 		}
@@ -221,7 +220,7 @@ func sinkBlockers(patience time.Duration, st *Status, sink SinkStats) (found []b
 // kafkaOutage returns false while the brokers respond.
 func kafkaOutage(patience time.Duration, st *Status, sink SinkStats) (p problem.Problem, down bool) {
 	lastError := func(otherwise string) problem.Problem {
-		p := problemOrText(problem.KafkaUnavailable, sink.LastErr, cmp.Or(sink.LastError, otherwise))
+		p := problemOrText(problem.KafkaUnavailable, sink.LastError, otherwise)
 		if len(p.Steps) == 0 {
 			p.Steps = problem.Steps{problem.TraitsOf(p.Code).DefaultStep} // Status.Reason has it too
 		}
@@ -233,16 +232,16 @@ func kafkaOutage(patience time.Duration, st *Status, sink SinkStats) (p problem.
 	unconnected := sink.Connected != nil && len(sink.Connected) == 0 && !explainedByStall
 	switch {
 	case unconnected && sink.Records > 0 && sink.OldestAge > patience:
-		return lastError("no broker is connected").After(kafkaHeading(sink.LastErr)), true
+		return lastError("no broker is connected").After(kafkaHeading(sink.LastError)), true
 	case overdue(sink.LastAnswer, patience):
 		return lastError("requests time out").
 			After("Kafka has not responded since " + formatUTC(sink.LastAnswer) + ": "), true
-	case sink.Unreachable != "":
-		p = problemOrText(problem.KafkaUnavailable, sink.UnreachableErr, sink.Unreachable).After("Kafka cannot be used: ")
+	case sink.Unreachable != nil:
+		p = problem.From(problem.KafkaUnavailable, sink.Unreachable).After("Kafka cannot be used: ")
 		p.Latent = !overdue(st.StartedAt, patience)
 		return p, true
 	case sink.Silent:
-		p = lastError("").After(kafkaHeading(sink.LastErr))
+		p = lastError("").After(kafkaHeading(sink.LastError))
 		p.Latent = true
 		return p, true
 	}

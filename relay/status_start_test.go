@@ -1,6 +1,7 @@
 package relay
 
 import (
+	"errors"
 	"testing"
 	"time"
 )
@@ -15,11 +16,11 @@ func TestAStartWaitsForTheFirstResponseOfABroker(t *testing.T) {
 		want    bool
 	}{
 		"no attempt has ended":   {SinkStats{Connected: none}, 0, true},
-		"the login is refused":   {SinkStats{Connected: none, Unreachable: "refused"}, 0, true},
+		"the login is refused":   {SinkStats{Connected: none, Unreachable: errors.New("refused")}, 0, true},
 		"a broker has responded": {SinkStats{Connected: none, LastAnswer: time.Now()}, 0, false},
 		"a sink without servers": {SinkStats{}, 0, false},
 		"a sink without times":   {SinkStats{Connected: []string{"k1:9092"}}, 0, false},
-		"it counts as an outage": {SinkStats{Connected: none, Unreachable: "refused"}, 2 * patience, false},
+		"it counts as an outage": {SinkStats{Connected: none, Unreachable: errors.New("refused")}, 2 * patience, false},
 	} {
 		st := &Status{StartedAt: time.Now().Add(-c.running)}
 		if got := awaitsBrokers(patience, st, c.sink); got != c.want {

@@ -57,7 +57,7 @@ func compareAll(t *testing.T, events []ev) {
 		}
 		compared[fmt.Sprintf("%T", other.Event)]++
 	}
-	kinds := 5
+	kinds := 4
 	if slices.ContainsFunc(events, func(e ev) bool { return e.Type == event.TypeGTIDTagged }) {
 		kinds++
 	}

@@ -22,7 +22,7 @@ import (
 // withEveryList returns a checkpoint with a problem in each list of rows, and an incident.
 func withEveryList(name string) *checkpoint.Checkpoint {
 	list := func(table string) rowlist.List {
-		return rowlist.List{}.With([]rowlist.Entry{{Table: table, ID: "7", Rows: 1}}, time.Now())
+		return rowlist.List{}.WithAtMost(rowlist.MaxRows, []rowlist.Entry{{Table: table, ID: "7", Rows: 1}}, time.Now())
 	}
 	return &checkpoint.Checkpoint{
 		Name: name, GTIDSet: new(gtid.Set), Time: time.Now(),

@@ -16,7 +16,6 @@ import (
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/rowlist"
 	"outbox-relay/internal/problem/stored"
-	"outbox-relay/internal/report"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay"
 )
@@ -67,7 +66,7 @@ func (a *cli) dismiss(ctx context.Context, id, source string) error {
 // lists reports whether a relay has a problem that id would dismiss. A possible loss may be listed under another.
 func lists(s *relay.Status, id string) bool {
 	named := func(p problem.Problem) bool { return p.ID == id || rowlist.SameTableRows(p.ID, id) }
-	return slices.ContainsFunc(report.List(s), named) ||
+	return slices.ContainsFunc(s.Problems, named) ||
 		slices.ContainsFunc(s.PossibleLosses, func(l relay.PossibleLoss) bool { return l.ID == id })
 }
 

@@ -148,7 +148,7 @@ func only(v *relay.Overview, name string) error {
 // printStatus prints the problems, and then one fact per line. Text from rows and servers is escaped.
 func printStatus(w io.Writer, s *relay.Status, now time.Time) error {
 	var b strings.Builder
-	list := report.List(s)
+	list := s.Problems
 	fmt.Fprintf(&b, "%s: %s\n\n", quote.Terminal(s.Name), report.Headline(s, list))
 	display.Problems(&b, list)
 	line := display.Labelled(&b, 0, 12)

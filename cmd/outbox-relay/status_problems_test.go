@@ -13,6 +13,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"outbox-relay/checkpoint"
 	"outbox-relay/config"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/problem"
@@ -141,10 +142,10 @@ func TestPrintedCommandsLeadToTheirRelay(t *testing.T) {
 		parsePrinted(t, advisedRun.CompleteAdvice("outbox-relay "+command))
 	}
 	found := []rowlist.Entry{{Table: hostile, ID: loss.ID(hostile), Rows: 1}, {Table: hostile, Rows: 2}}
-	notice := &rowlist.List{}.With(found, time.Now())[0]
+	notice := &rowlist.List{}.WithAtMost(rowlist.MaxRows, found, time.Now())[0]
 	rows := []loss.Rows{notice.Rows()}
 	for _, p := range []problem.Problem{
-		relay.DescribeUpdated(notice, advisedRun.CompleteAdvice).Problem(),
+		stored.Problems(&checkpoint.Checkpoint{Updated: rowlist.List{*notice}})[0].Completed(advisedRun.CompleteAdvice),
 		stored.OfSkipped(notice).Completed(advisedRun.CompleteAdvice),
 		relay.DescribeLoss(loss.Loss{ID: "1", Reason: loss.Audit, Rows: rows}, advisedRun.CompleteAdvice).Problem(),
 		relay.DescribeLoss(loss.Loss{ID: "2", Rewind: time.Now()}, advisedRun.CompleteAdvice).Problem(),
@@ -161,9 +162,13 @@ func TestPrintedCommandsLeadToTheirRelay(t *testing.T) {
 
 func TestThePageOffersToPublishUpdatedRowsBeforeItOffersToDismissThem(t *testing.T) {
 	t.Parallel()
-	notice := &rowlist.List{}.With([]rowlist.Entry{{Table: "shop.o", ID: "2", Rows: 1}}, time.Now())[0]
+	notice := &rowlist.List{}.WithAtMost(rowlist.MaxRows, []rowlist.Entry{
+		{Table: "shop.o", ID: "2", Rows: 1},
+	}, time.Now())[0]
 	u := relay.DescribeUpdated(notice, strings.Clone)
-	_, page := render(t, relay.Status{UpdatedRows: []relay.UpdatedRows{u}, Warnings: []string{u.Warning()}})
+	_, page := render(t, relay.Status{
+		Problems: problem.List("", stored.Problems(&checkpoint.Checkpoint{Updated: rowlist.List{*notice}})),
+	})
 	holds(t, page, []string{"<pre>" + u.Publish + "</pre>", `<pre class="minor">` + u.Dismiss + "</pre>"})
 }
 

@@ -20,8 +20,11 @@ func TestStatusEscapesControlCharacters(t *testing.T) {
 	t.Parallel()
 	const text = "a\x1b[2J\r\nready        yes"
 	s := &relay.Status{
-		Name: "orders", Role: relay.RoleActive, Reason: "not ready: " + text, Warnings: []string{text},
-		Snapshot: &relay.SnapshotStatus{Table: text}, Sink: relay.SinkStatus{Stalled: []string{text}},
+		Name: "orders", Role: relay.RoleActive, Snapshot: &relay.SnapshotStatus{Table: text},
+		Problems: []problem.Problem{
+			{Code: problem.MySQLUnavailable, What: "not ready: " + text, Blocks: true},
+			{Code: problem.TopicStalled, What: text, Blocks: true}, {Code: problem.SourceWarning, What: text},
+		},
 	}
 	var out strings.Builder
 	if err := printStatus(&out, s, time.Now()); err != nil {
@@ -52,8 +55,11 @@ func TestStatusSaysThatNewRowsWaitForASnapshot(t *testing.T) {
 func TestStatusPrintsWarningsReplicaDelayAndTheCommandOfAHalt(t *testing.T) {
 	t.Parallel()
 	s := &relay.Status{
-		Role: relay.RoleActive, Warnings: []string{"table app.o does not exist"},
-		Source: relay.SourceStatus{ReplicaDelaySeconds: 90}, Halt: &relay.HaltStatus{Command: "outbox-relay skip x#1"},
+		Role: relay.RoleActive, Source: relay.SourceStatus{ReplicaDelaySeconds: 90},
+		Problems: []problem.Problem{
+			problem.New(problem.Halted, "halted", problem.Run(problem.GiveUp, "to discard it, run", "outbox-relay skip x#1")),
+			problem.New(problem.SourceWarning, "table app.o does not exist"),
+		},
 	}
 	var out strings.Builder
 	if err := printStatus(&out, s, time.Now()); err != nil {
@@ -67,7 +73,7 @@ func TestStatusPrintsWarningsReplicaDelayAndTheCommandOfAHalt(t *testing.T) {
 func TestStatusPrintsAPossibleLossOnceWithEachCommandOnItsOwnLine(t *testing.T) {
 	t.Parallel()
 	l := relay.DescribeLoss(loss.Loss{ID: "9f2c41d7", Reason: loss.Purged, Detail: "binlogs are gone"}, nil)
-	s := &relay.Status{PossibleLosses: []relay.PossibleLoss{l}, Warnings: []string{l.Warning()}}
+	s := &relay.Status{PossibleLosses: []relay.PossibleLoss{l}, Problems: []problem.Problem{l.Problem()}}
 	var out strings.Builder
 	if err := printStatus(&out, s, time.Now()); err != nil {
 		t.Fatal(err)
@@ -89,22 +95,23 @@ func TestAnErrorThatHasEndedIsNotShown(t *testing.T) {
 
 func TestWaitDoesNotEndWhileAReloadIsUnderWay(t *testing.T) {
 	t.Parallel()
-	var reloading atomic.Int32
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path == "/metrics" {
-			fmt.Fprintln(w, "outbox_relay_config_reload_in_progress", reloading.Load())
-			return
+	var reloading atomic.Bool
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		checking := `[]`
+		if reloading.Load() {
+			checking = `["reload_failed"]`
 		}
-		_, _ = io.WriteString(w, `{"name": "orders", "role": "active", "ready": true, "caught_up": true, "problems": []}`)
+		fmt.Fprintf(w, `{"name": "orders", "role": "active", "ready": true, "caught_up": true, "problems": [],
+			"checking": %s}`, checking)
 	}))
 	defer server.Close()
 	cfg := &config.Config{Name: "orders", HTTP: config.HTTP{Address: server.Listener.Addr().String()}}
 
-	for _, gauge := range []int32{1, 0} {
-		reloading.Store(gauge)
+	for _, underWay := range []bool{true, false} {
+		reloading.Store(underWay)
 		limit := timeLimit(300 * time.Millisecond)
-		if err := limit.awaitReady(cfg, ""); (err != nil) != (gauge == 1) {
-			t.Errorf("with the gauge at %d: %v", gauge, err)
+		if err := limit.awaitReady(cfg, ""); (err != nil) != underWay {
+			t.Errorf("reloading is %t: %v", underWay, err)
 		}
 	}
 }

@@ -4,8 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
-	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -57,13 +56,9 @@ func (l *timeLimit) awaitReady(cfg *config.Config, source string) error {
 	var watch startWatch
 	var reloading bool
 	l.await(func() bool {
-		if reloading = isReloading(cfg.HTTP); reloading {
-			watch = startWatch{}
-			return false
-		}
-
 		v, _, err := fetchStatus(cfg)
-		if err != nil || only(v, source) != nil {
+		reloading = err == nil && slices.ContainsFunc(v.Sources, isReloading)
+		if err != nil || reloading || only(v, source) != nil {
 			watch = startWatch{}
 			return false
 		}
@@ -76,14 +71,7 @@ func (l *timeLimit) awaitReady(cfg *config.Config, source string) error {
 	return nil
 }
 
-var reloadInProgress = regexp.MustCompile(`(?m)^outbox_relay_config_reload_in_progress(\{.*\})? 1$`)
-
-// isReloading reports whether the relay is reloading its configuration. It reads the metrics, because the status of
-// an earlier release does not show a reload.
-func isReloading(h config.HTTP) bool {
-	r, err := callRelay(h, http.MethodGet, "/metrics", nil, statusTimeout)
-	return err == nil && reloadInProgress.Match(r.body)
-}
+func isReloading(s relay.Status) bool { return slices.Contains(s.Checking, problem.ReloadFailed) }
 
 // settleTime is how long a relay that has not caught up must stay ready. It may halt at its first row.
 const settleTime = 2 * time.Second

@@ -171,15 +171,10 @@ func (r *Runner) Status() relay.Status {
 
 	s := r.current().Status()
 	s.Entry, s.Checkpoint.Location = r.entry, r.location
-	own := report.List(&s)
 
-	// Warnings, ReloadError and LastError repeat these problems as text, for clients of earlier releases.
 	more := r.tooManyTables()
 	if overlaps := r.overlaps.Load(); overlaps != nil {
 		more = append(more, *overlaps...)
-	}
-	if len(more) > 0 {
-		s.Warnings = slices.Concat(s.Warnings, problem.Lines(more))
 	}
 	more = append(more, r.awaitedRenames()...)
 	if failure := r.reloadError.Load(); failure != nil {
@@ -189,10 +184,9 @@ func (r *Runner) Status() relay.Status {
 	}
 
 	if misfits := r.misfits.Load(); misfits != nil && len(*misfits) > 0 {
-		s.Warnings = slices.Concat(s.Warnings, problem.Lines(*misfits))
-		s.Problems = problem.List(s.Name, withMisfits(slices.Concat(own, more), *misfits))
+		s.SetProblems(problem.List(s.Name, withMisfits(slices.Concat(s.Problems, more), *misfits)))
 	} else if len(more) > 0 {
-		s.Problems = problem.List(s.Name, slices.Concat(own, more))
+		s.SetProblems(problem.List(s.Name, slices.Concat(s.Problems, more)))
 	}
 
 	// The reload may yet fail, so the status must not say that there are no problems.

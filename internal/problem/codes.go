@@ -41,7 +41,6 @@ const (
 	KafkaWarning      Code = "kafka_warning"
 	RuleWarning       Code = "rule_warning"
 	StdoutOnly        Code = "stdout_only"
-	Other             Code = "other_warning" // a warning that was reported only as text, without a code
 )
 
 // Runbook returns the path and the anchor of the runbook's section for this code.

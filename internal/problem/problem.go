@@ -83,8 +83,8 @@ func New(code Code, what string, steps ...Step) Problem {
 	return Problem{Code: code, What: what, Steps: steps}
 }
 
-// Line returns What and the steps as a single line. It is used in logs, in errors, and in the text fields from earlier
-// releases, such as Status.Warnings.
+// Line returns What and the steps as a single line. It is used in logs, in errors, and in the text fields of the
+// status, such as warnings.
 func (p Problem) Line() string {
 	if len(p.Steps) == 0 {
 		return p.What
@@ -99,26 +99,6 @@ func Lines(problems []Problem) []string {
 		lines = append(lines, quote.Terminal(p.Line()))
 	}
 	return lines
-}
-
-// FromLines is the inverse of Lines. For each line, it returns the problem in known that has that Line. Any other line
-// becomes a problem with the given code and no steps. Those lines come from implementations of a source or a sink that
-// report only text, and no Problem values.
-func FromLines(lines []string, known []Problem, code Code) []Problem {
-	byLine := make(map[string]Problem, len(known))
-	for _, p := range known {
-		byLine[quote.Terminal(p.Line())] = p
-	}
-
-	var problems []Problem
-	for _, line := range lines {
-		p, ok := byLine[quote.Terminal(line)]
-		if !ok {
-			p = Problem{Code: code, What: line}
-		}
-		problems = append(problems, p)
-	}
-	return problems
 }
 
 // After returns p with words prepended to What.

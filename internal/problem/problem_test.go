@@ -17,7 +17,7 @@ func TestAWrappedErrorKeepsItsStepsApart(t *testing.T) {
 	if p.What != "loading: no topic; none at all" || !reflect.DeepEqual(p.Steps, Steps{step}) || p.Line() != err.Error() {
 		t.Errorf("got %+v", p)
 	}
-	if p := From(Other, errors.New("a; set b")); p.What != "a; set b" || p.Steps != nil {
+	if p := From(SourceWarning, errors.New("a; set b")); p.What != "a; set b" || p.Steps != nil {
 		t.Errorf("a plain error became %+v", p)
 	}
 }
@@ -58,7 +58,7 @@ func TestIDsDependOnTheSubjectAndNotOnTheText(t *testing.T) {
 		a == id("other", Problem{Code: TopicStalled, Topic: "a"}) {
 		t.Error("two topics or relays share an id")
 	}
-	if twins := List("orders", []Problem{{Code: Other}, {Code: Other}}); twins[0].ID == twins[1].ID {
+	if twins := List("orders", []Problem{{Code: SourceWarning}, {Code: SourceWarning}}); twins[0].ID == twins[1].ID {
 		t.Error("two problems share an id")
 	}
 }

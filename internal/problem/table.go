@@ -293,11 +293,6 @@ var traitsTable = []Traits{
 		riskText:       "Consumers receive none of these rows from this run.",
 		DefaultStep:    Do("to publish to Kafka, run the relay without --sink stdout and --dry-run").Restarting(),
 	},
-	{
-		Code: Other, Title: "warning",
-		riskText:    unknownRisk,
-		DefaultStep: seeLog,
-	},
 }
 
 // These groups of codes are derived from the table, mostly for use in Problem.Follows. Do not modify them.
@@ -320,7 +315,7 @@ func CodesWhere(match func(Traits) bool) (codes []Code) {
 }
 
 // TraitsOf returns the traits of a code, with the default Title filled in. An unknown code, which a newer relay may
-// report, gets the same risk and the same default step as Other.
+// report, gets an unknown risk and the advice to see the log.
 func TraitsOf(code Code) Traits {
 	t := Traits{Code: code, DefaultStep: seeLog, riskText: unknownRisk}
 	if i := urgencyRank(code); i < len(traitsTable) {

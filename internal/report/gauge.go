@@ -18,7 +18,7 @@ func (*Gauge) Describe(ch chan<- *prometheus.Desc) { ch <- problemsDesc }
 // Collect implements prometheus.Collector.
 func (g *Gauge) Collect(ch chan<- prometheus.Metric) {
 	counts := map[problem.Code]float64{}
-	for _, p := range List(new(g.Status())) {
+	for _, p := range g.Status().Problems {
 		counts[p.Code]++
 	}
 	for _, code := range problem.Codes {

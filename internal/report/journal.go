@@ -128,7 +128,7 @@ func (j *Journal) duringRepair() bool {
 // update logs what has changed since the previous call. mu is held.
 func (j *Journal) update() {
 	st := j.status()
-	list := List(&st)
+	list := st.Problems
 
 	for _, p := range list {
 		if p.Code != problem.StdoutOnly { // the user has asked for that

@@ -2,7 +2,6 @@
 package report
 
 import (
-	"cmp"
 	"slices"
 	"strings"
 	"time"
@@ -11,14 +10,6 @@ import (
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay"
 )
-
-// List returns the problems of s. For a relay that has no list, it makes one from the released fields.
-func List(s *relay.Status) []problem.Problem {
-	if s.Problems != nil {
-		return s.Problems
-	}
-	return problem.List(s.Name, fromReleasedFields(s))
-}
 
 // Headline says in two short sentences whether the relay publishes, and what is wrong.
 func Headline(s *relay.Status, list []problem.Problem) string {
@@ -157,59 +148,4 @@ func Undelivered(list []problem.Problem) bool {
 func ReloadFailed(reason string, steps ...problem.Step) problem.Problem {
 	return problem.New(problem.ReloadFailed,
 		"the last reload failed, so the previous configuration is still running: "+reason, steps...)
-}
-
-var codesOfCauses = map[relay.Cause]problem.Code{
-	relay.CauseLock: problem.MySQLUnavailable, relay.CauseSource: problem.MySQLUnavailable,
-	relay.CauseHalted: problem.Halted, relay.CausePaused: problem.Paused,
-	relay.CauseKafka: problem.KafkaUnavailable, relay.CauseTopic: problem.TopicStalled,
-	relay.CauseStuck: problem.PublishingStuck, relay.CauseCheckpoint: problem.CheckpointFailing,
-	relay.CauseConfig: problem.StandbyUnfit, relay.CauseName: problem.StandbyUnfit,
-}
-
-// fromReleasedFields keeps advice inside the text where those fields do.
-func fromReleasedFields(s *relay.Status) (found []problem.Problem) {
-	switch {
-	case s.Halt != nil:
-		found = append(found, ofHalt(s.Halt))
-	case s.Reason != "" && s.Cause != relay.CauseStarting && !slices.Contains(s.Sink.Stalled, s.Reason):
-		found = append(found,
-			problem.Problem{Code: cmp.Or(codesOfCauses[s.Cause], problem.Other), What: s.Reason, Blocks: true})
-	}
-	for _, text := range s.Sink.Stalled {
-		stalled := problem.Problem{Code: problem.TopicStalled, What: text, Blocks: true}
-		found = append(found, stalled.Following([]problem.Code{problem.KafkaUnavailable}, problem.Implied))
-	}
-	shown := map[string]bool{}
-	for _, l := range s.PossibleLosses {
-		found, shown[l.Warning()] = append(found, l.Problem()), true
-	}
-	for _, u := range s.UpdatedRows {
-		found, shown[u.Warning()] = append(found, u.Problem()), true
-	}
-	for _, text := range s.Warnings {
-		if !shown[text] {
-			found = append(found, problem.New(problem.Other, text))
-		}
-	}
-	if s.PurgeNear != "" {
-		found = append(found, problem.New(problem.PurgeNear, s.PurgeNear))
-	}
-	if s.ReloadError != "" {
-		found = append(found, ReloadFailed(s.ReloadError))
-	}
-	if n := s.Sink.ParkedKeys; n > 0 {
-		found = append(found, problem.New(problem.DeadLetters, "dead letters hold back "+quote.Count(n, "parked key")))
-	}
-	return found
-}
-
-func ofHalt(h *relay.HaltStatus) problem.Problem {
-	p := problem.Problem{
-		Code: problem.Halted, Reason: h.Reason, What: h.Message, Blocks: true, Since: h.Since, Steps: problem.Hint(h.Remedy),
-	}
-	if h.Command != "" { // the released fields do not say whether it abandons rows
-		p.Steps = append(p.Steps, problem.Run(problem.GiveUp, "to "+h.Effect+", run", h.Command))
-	}
-	return p
 }

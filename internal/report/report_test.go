@@ -11,7 +11,7 @@ import (
 
 func TestAStandbyGivesNoAllClearForTheRows(t *testing.T) {
 	st := &relay.Status{Role: relay.RoleStandby, Ready: true, Problems: []problem.Problem{}}
-	if got := Headline(st, List(st)); !strings.Contains(got, "ask the active instance") {
+	if got := Headline(st, st.Problems); !strings.Contains(got, "ask the active instance") {
 		t.Errorf("the headline is %q", got)
 	}
 }
@@ -56,7 +56,7 @@ func TestTheHeadlineOfAHaltDoesNotCountOnlyItsFirstRow(t *testing.T) {
 // A starting relay has yet to find out whether it has a dead-letter topic at all.
 func TestAStartingRelayDoesNotMentionDeadLetters(t *testing.T) {
 	st := &relay.Status{Cause: relay.CauseStarting}
-	if got, want := Headline(st, List(st)), "starting. Still checking for problems."; got != want {
+	if got, want := Headline(st, st.Problems), "starting. Still checking for problems."; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
@@ -67,12 +67,12 @@ func TestTheHeadlineSaysThatAListIsIncomplete(t *testing.T) {
 		Role: relay.RoleActive, Ready: true, Checking: []problem.Code{problem.RowsPending},
 		Problems: []problem.Problem{{Code: problem.RuleWarning}},
 	}
-	if got, want := Headline(st, List(st)), "publishing. 1 problem. Still checking for more."; got != want {
+	if got, want := Headline(st, st.Problems), "publishing. 1 problem. Still checking for more."; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 
 	st.Checking = []problem.Code{problem.RuleWarning}
-	if got, want := Headline(st, List(st)), "publishing. 1 problem."; got != want {
+	if got, want := Headline(st, st.Problems), "publishing. 1 problem."; got != want {
 		t.Errorf("with a failing check: got %q, want %q", got, want)
 	}
 }

@@ -1,5 +1,4 @@
-// Package wiring declares what the daemon connects to a relay beyond the released fields of relay.Options. Its types
-// are no part of the public API, so they may change.
+// Package wiring declares what the daemon connects to a relay through relay.Options.Wiring.
 package wiring
 
 import (

@@ -16,6 +16,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"outbox-relay/internal/poisonrows"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/report"
 	"outbox-relay/relay"
@@ -81,7 +82,8 @@ var active = relay.Status{
 func notReady() relay.Status {
 	s := active
 	s.Ready, s.Cause, s.Reason = false, relay.CauseTopic, "topic <orders> does not exist"
-	s.Sink.Stalled = []string{"topic <orders> does not exist"}
+	s.Sink.Stalled = []string{s.Reason}
+	s.SetProblems(problem.List(s.Name, []problem.Problem{{Code: problem.TopicStalled, What: s.Reason, Blocks: true}}))
 	return s
 }
 
@@ -200,7 +202,7 @@ func TestAReadyRelayShowsFailedRowsAndAFailedReload(t *testing.T) {
 	source := prometheus.Labels{"source": active.Name}
 	for failures := range 2 {
 		s := active
-		s.ReloadError = strings.Repeat("limitz: unknown key", failures)
+		s.SetProblems(slices.Repeat([]problem.Problem{report.ReloadFailed("limitz: unknown key")}, failures))
 		_, body := ask(t, http.MethodGet, start(t, s,
 			gauge("pending_rows", source, 0), gauge("failed_rows", source, failures), gauge("poison_total", source, failures)))
 		for _, text := range []string{
@@ -217,7 +219,7 @@ func TestThePageShowsEachPossibleLossOnceWithItsCommands(t *testing.T) {
 	t.Parallel()
 	l := relay.DescribeLoss(loss.Loss{ID: "9f2c41d7", Reason: loss.Purged, Detail: "<b>purged</b>"}, nil)
 	s := active
-	s.PossibleLosses, s.Warnings = []relay.PossibleLoss{l}, []string{l.Warning()}
+	s.PossibleLosses, s.Problems = []relay.PossibleLoss{l}, []problem.Problem{l.Problem()}
 	_, body := ask(t, http.MethodGet, start(t, s)+"/")
 	for _, want := range []string{
 		">Possible loss<", "&lt;b&gt;purged", l.Verify + "</pre>", "dismiss 9f2c41d7</pre>",
@@ -274,7 +276,7 @@ func TestOnlyTheTokenRevealsTheReasonOrPauses(t *testing.T) {
 func TestManyWarningsDoNotFloodThePage(t *testing.T) {
 	t.Parallel()
 	s := active
-	s.Warnings = slices.Repeat([]string{"no such table"}, 100)
+	s.SetProblems(slices.Repeat([]problem.Problem{problem.New(problem.RuleWarning, "no such table")}, 100))
 	_, body := ask(t, http.MethodGet, start(t, s)+"/")
 	if strings.Count(body, "No such table.") != 5 || !strings.Contains(body, "and 95 more") {
 		t.Errorf("got %s", body)

@@ -60,4 +60,4 @@ func (s source) MoreProblems() int { return max(len(s.list())-mostProblems, 0) }
 
 func (s source) Headline() string { return display.Sentence(report.Headline(&s.Status, s.list())) }
 
-func (s source) list() []problem.Problem { return report.List(&s.Status) }
+func (s source) list() []problem.Problem { return s.Status.Problems }

@@ -105,7 +105,7 @@ type Options struct {
 	Registerer prometheus.Registerer
 	// TopicsLimit is how many topics get a metric label of their own; later ones count as "other". Default 1000.
 	TopicsLimit int
-	// Relay is set by outbox-relay itself, so that advised commands fit its whole configuration. It may be left zero.
+	// Relay describes the whole configuration, so that advised commands fit it. It may be left zero.
 	Relay admin.Relay
 	// Dialer opens connections to brokers; nil is TCP. It must end when ctx does.
 	Dialer func(ctx context.Context, network, address string) (net.Conn, error)

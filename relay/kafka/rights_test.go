@@ -139,11 +139,11 @@ func TestAWriteACLOnAnUnusedPrefixIsEnoughForAProducerID(t *testing.T) {
 	})
 	h := start(t, k.ListenerAddrs("LOGIN"), func(o *kafka.Options) { o.SASL = login("plain", "relay", password) })
 	h.awaitStats("a refusal", time.Minute, func(s kafka.Stats) bool {
-		return strings.Contains(s.NoProducerID, "IdempotentWrite")
+		return strings.Contains(fmt.Sprint(s.NoProducerID), "IdempotentWrite")
 	})
 	acl := sandbox.ACL{User: "relay", Resource: "topic", Name: "new.", Prefixed: true, Operation: sarama.AclOperationWrite}
 	if err := k.Grant(acl); err != nil {
 		t.Fatal(err)
 	}
-	h.awaitStats("a producer id", time.Minute, func(s kafka.Stats) bool { return s.NoProducerID == "" })
+	h.awaitStats("a producer id", time.Minute, func(s kafka.Stats) bool { return s.NoProducerID == nil })
 }

@@ -195,8 +195,8 @@ func waysIn(t *testing.T, g *guarded) {
 			same(t, "the look at the cluster", said, c.want, addrs[0])
 			h := start(t, addrs, change)
 			h.publish(g.topic, 1, 1)
-			s := h.awaitStats("a reason", time.Minute, func(s kafka.Stats) bool { return s.NoProducerID != "" })
-			same(t, "the publisher", s.NoProducerID, c.want, addrs[0])
+			s := h.awaitStats("a reason", time.Minute, func(s kafka.Stats) bool { return s.NoProducerID != nil })
+			same(t, "the publisher", s.NoProducerID.Error(), c.want, addrs[0])
 			if h.ackedCount() != 0 {
 				t.Error("it publishes")
 			}

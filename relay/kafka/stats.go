@@ -26,7 +26,7 @@ type Stats struct {
 	// at which its topic deletes or rejects records. Only records under [KeepAll] count.
 	AgeRatio float64
 	// Warnings name the topics whose records have reached half that age, and a quota. They say what to do.
-	Warnings []string
+	Warnings []problem.Problem
 	// Throttled is set if a broker has enforced a quota in the last 30 seconds.
 	Throttled bool
 	// Stalled are the topics with records that cannot be published now, sorted by name.
@@ -37,9 +37,9 @@ type Stats struct {
 	Connected []string
 	// Brokers is the most brokers that metadata has shown, as running or as the replicas of a partition.
 	Brokers int
-	// NoProducerID is why there is no producer id, the first thing that the publisher requests. It is empty until an
+	// NoProducerID is why there is no producer id, the first thing that the publisher requests. It is nil until an
 	// attempt fails, and once there is an id.
-	NoProducerID string
+	NoProducerID error
 	// LastAnswer is when a broker last responded, or zero. By default a broker is pinged after 5 s of silence, so a time
 	// over 10 s ago means that Kafka is unreachable, even if there is nothing to send.
 	LastAnswer time.Time
@@ -47,9 +47,6 @@ type Stats struct {
 	// leader does not count.
 	LastError   error
 	LastErrorAt time.Time
-	// Problems are the structured form of Warnings, and NoProducerIDErr is the error behind NoProducerID.
-	Problems        []problem.Problem
-	NoProducerIDErr error
 }
 
 // Stall describes a stalled topic.
@@ -72,11 +69,8 @@ func (p *Publisher) Stats() Stats {
 
 	s := Stats{
 		InFlightRecords: p.outstanding + p.txn.uncommittedLocked(), InFlightBytes: p.chunks.used + p.chunks.uncounted,
-		Brokers:         p.brokers,
-		NoProducerIDErr: p.producerIDErr, LastAnswer: p.respondedAt, LastError: p.lastErr, LastErrorAt: p.lastErrAt,
-	}
-	if p.producerIDErr != nil {
-		s.NoProducerID = p.producerIDErr.Error()
+		Brokers:      p.brokers,
+		NoProducerID: p.producerIDErr, LastAnswer: p.respondedAt, LastError: p.lastErr, LastErrorAt: p.lastErrAt,
 	}
 	if s.InFlightRecords > 0 {
 		s.OldestAge = p.txn.oldestAgeLocked(now)
@@ -90,7 +84,7 @@ func (p *Publisher) Stats() Stats {
 	s.LastError = failing.Extend(s.LastError)
 	if now.Before(p.throttledUntil) {
 		s.Throttled = true
-		s.Problems = append(s.Problems, quotaWarning)
+		s.Warnings = append(s.Warnings, quotaWarning)
 	}
 	if p.parking != nil {
 		s.ParkedKeys = len(p.parking.keys)
@@ -100,7 +94,7 @@ func (p *Publisher) Stats() Stats {
 		ratio := p.worstAgeRatioLocked(t, now)
 		s.AgeRatio = max(s.AgeRatio, ratio)
 		if ratio >= oldAgeRatio {
-			s.Problems = append(s.Problems, t.ageWarning())
+			s.Warnings = append(s.Warnings, t.ageWarning())
 		}
 
 		// A topic counts as stalled only while something waits for it. The partition that has been stuck longest provides the
@@ -149,8 +143,7 @@ func (p *Publisher) Stats() Stats {
 	}
 
 	slices.Sort(s.Connected)
-	slices.SortFunc(s.Problems, func(a, b problem.Problem) int { return strings.Compare(a.What, b.What) })
-	s.Warnings = problem.Lines(s.Problems)
+	slices.SortFunc(s.Warnings, func(a, b problem.Problem) int { return strings.Compare(a.What, b.What) })
 	slices.SortFunc(s.Stalled, func(a, b Stall) int { return strings.Compare(a.Topic, b.Topic) })
 
 	// A change of leader is routine. It is over once no record from before the error is waiting.

@@ -160,6 +160,6 @@ func TestAQuotaIsNamedInTheWarnings(t *testing.T) {
 	h := start(t, throttling(t, func() {}), nil)
 	h.to(0)
 	h.awaitStats("a warning names the quota", time.Minute, func(s kafka.Stats) bool {
-		return len(s.Warnings) == 1 && strings.Contains(s.Warnings[0], "producer_byte_rate")
+		return len(s.Warnings) == 1 && strings.Contains(s.Warnings[0].Line(), "producer_byte_rate")
 	})
 }

@@ -103,7 +103,7 @@ func TestChosenTimestampsDoNotExpireWithoutAWarning(t *testing.T) {
 				h.drain(patience)
 			}
 			want, warnings := min(len(c.setting), 1), h.p.Stats().Warnings
-			if len(warnings) != want || want == 1 && !containsAll(warnings[0], topic, c.setting, "kafka.timestamp") {
+			if len(warnings) != want || want == 1 && !containsAll(warnings[0].Line(), topic, c.setting, "kafka.timestamp") {
 				t.Errorf("warnings: %q", warnings)
 			}
 			if n := log.count(`level=WARN msg="records are near`); n != want {

@@ -8,7 +8,6 @@ import (
 	"outbox-relay/internal/kafka/admin"
 	"outbox-relay/internal/kafka/conn"
 	"outbox-relay/internal/kafka/stall"
-	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/testkit/golden"
 	"outbox-relay/relay"
 	"outbox-relay/relay/kafka"
@@ -99,7 +98,7 @@ func addStall(tr *golden.Trouble, sink *Sink, stalled kafka.Stall, denied bool) 
 
 	p := sink.stallProblem(stalled, brokers)
 	tr.Sink.Records, tr.Sink.OldestAge = tr.Sink.Records+rows, tr.Lasts
-	tr.Sink.Problems, tr.Sink.Stalled = append(tr.Sink.Problems, p), append(tr.Sink.Stalled, quote.Terminal(p.Line()))
+	tr.Sink.Stalled = append(tr.Sink.Stalled, p)
 	tr.Stalls = append(tr.Stalls, stall.Topic{
 		Name: stalled.Topic, Count: 6, Partitions: stalled.Partitions, Isolated: true, Rejected: denied, Denied: denied,
 		Records: rows, Oldest: golden.Began, OldestRow: stall.Row{Table: golden.Table, ID: "1042"},

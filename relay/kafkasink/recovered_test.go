@@ -1,6 +1,7 @@
 package kafkasink
 
 import (
+	"errors"
 	"testing"
 	"time"
 
@@ -20,7 +21,7 @@ func TestTheLastErrorEndsWithItsCause(t *testing.T) {
 		"no response since":       {kafka.Stats{LastAnswer: now.Add(-time.Hour)}, false},
 		"a topic is stalled":      {kafka.Stats{LastAnswer: now, Stalled: make([]kafka.Stall, 1)}, false},
 		"a quota applies":         {kafka.Stats{LastAnswer: now, Throttled: true}, false},
-		"there is no producer id": {kafka.Stats{LastAnswer: now, NoProducerID: "denied"}, false},
+		"there is no producer id": {kafka.Stats{LastAnswer: now, NoProducerID: errors.New("denied")}, false},
 	} {
 		c.stats.LastErrorAt = now.Add(-time.Minute)
 		if got := recovered(&c.stats, now); got != c.want {

@@ -12,7 +12,6 @@ import (
 	"outbox-relay/internal/kafka/admin"
 	"outbox-relay/internal/kafka/conn"
 	"outbox-relay/internal/problem"
-	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay"
 	"outbox-relay/relay/kafka"
 	"outbox-relay/router"
@@ -89,18 +88,16 @@ func (s *Sink) Stats() relay.SinkStats {
 		Records: in.InFlightRecords, Bytes: in.InFlightBytes, OldestAge: in.OldestAge, ParkedKeys: in.ParkedKeys,
 		Connected:   append([]string{}, in.Connected...), // nil would mean a sink without brokers
 		Unreachable: in.NoProducerID, LastAnswer: in.LastAnswer, Warnings: in.Warnings, Throttled: in.Throttled,
-		Problems: in.Problems, UnreachableErr: in.NoProducerIDErr,
 	}
 
 	if in.LastError != nil && !recovered(&in, time.Now()) {
-		out.LastErr, out.LastError = in.LastError, in.LastError.Error()
+		out.LastError = in.LastError
 		out.Silent = len(in.Connected) == 0 && in.LastErrorAt.After(in.LastAnswer) &&
 			errors.As(in.LastError, new(*conn.Error))
 	}
 
 	for _, stall := range in.Stalled {
-		p := s.stallProblem(stall, in.Brokers)
-		out.Problems, out.Stalled = append(out.Problems, p), append(out.Stalled, quote.Terminal(p.Line()))
+		out.Stalled = append(out.Stalled, s.stallProblem(stall, in.Brokers))
 	}
 	return out
 }
@@ -108,7 +105,7 @@ func (s *Sink) Stats() relay.SinkStats {
 // recovered reports whether the last error is over: a broker has responded since, every record that was waiting at the
 // time is acknowledged, and nothing holds back newer records.
 func recovered(s *kafka.Stats, now time.Time) bool {
-	hindered := len(s.Stalled) > 0 || s.Throttled || s.NoProducerID != ""
+	hindered := len(s.Stalled) > 0 || s.Throttled || s.NoProducerID != nil
 	return !hindered && s.LastAnswer.After(s.LastErrorAt) && s.OldestAge < now.Sub(s.LastErrorAt)
 }
 

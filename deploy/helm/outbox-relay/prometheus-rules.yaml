@@ -461,13 +461,11 @@ groups:
 
       # Dropping rows
       #
-      # These alerts follow the problems that status lists. A last "or on" serves older relays, which lack the first
-      # gauge.
+      # These alerts follow the problems that status lists.
       - alert: OutboxRelayPossibleLoss
         expr: |
           max by (namespace, source, reason) (outbox_relay_row_problems{code="possible_loss"})
           or max by (namespace, source, reason) (outbox_relay:rows_held{alertname="OutboxRelayPossibleLoss"})
-          or on (namespace, source) max by (namespace, source, reason) (outbox_relay_possible_losses) > 0
         labels: {severity: page}
         annotations:
           summary: >-
@@ -497,7 +495,6 @@ groups:
         expr: |
           max by (namespace, source, reason) (outbox_relay_row_problems{code="rows_skipped"})
           or max by (namespace, source, reason) (outbox_relay:rows_held{alertname="OutboxRelayPoisonRows"})
-          or on (namespace, source) max by (namespace, source) (outbox_relay_problems{code="rows_skipped"}) > 0
         for: 1m
         labels: {severity: page}
         annotations:
@@ -513,7 +510,6 @@ groups:
         expr: |
           max by (namespace, source, reason) (outbox_relay_row_problems{code="dead_letters"})
           or max by (namespace, source, reason) (outbox_relay:rows_held{alertname="OutboxRelayDeadLetters"})
-          or on (namespace, source) max by (namespace, source) (outbox_relay_problems{code="dead_letters"}) > 0
         for: 1m
         labels: {severity: ticket}
         annotations:

@@ -6,12 +6,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/relay"
 	"outbox-relay/relay/kafka"
@@ -87,8 +86,11 @@ func (p *Publisher) awaitStall() error {
 		if now := p.acked.Load(); now != acked || s.Records == 0 {
 			acked, moved = now, time.Now()
 		} else if time.Since(moved) > ackTimeout {
-			why := strings.Join(slices.Concat(s.Stalled, []string{s.Unreachable, s.LastError}), " ")
-			return fmt.Errorf("Kafka acknowledged nothing for %v: %s", ackTimeout, strings.TrimSpace(why))
+			why := problem.Lines(s.Stalled)
+			if err := cmp.Or(s.Unreachable, s.LastError); err != nil {
+				why = append(why, err.Error())
+			}
+			return fmt.Errorf("Kafka acknowledged nothing for %v: %s", ackTimeout, problem.Join(why...))
 		}
 	}
 	return p.ctx.Err()

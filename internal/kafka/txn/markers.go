@@ -18,8 +18,6 @@ import (
 // The coordinator drops a marker by its own metadata. If that shows the same leader epoch after the transaction is
 // complete as before its commit, the partition had a leader throughout and has its marker. Otherwise an empty
 // transaction is committed on the partition, which does no harm where the marker was written. This needs no Read ACL.
-//
-// These are functions because Coordinator's methods are public API.
 
 // firstDroppingLevel is metadata.version 4.3-IV0. Brokers that support it are 4.3.0 or later, whatever level is in use.
 const firstDroppingLevel = 30

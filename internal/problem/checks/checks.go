@@ -94,8 +94,8 @@ func Failure(name, subject string, err error) Result {
 	return New(Failed, name, subject, p.What, p.Steps...)
 }
 
-// RemedyAndCommands converts steps to the public fields Remedy and Commands of a preflight.Item, which date from an
-// earlier release. remedy has all the steps as one line, and commands has their commands.
+// RemedyAndCommands converts steps to the fields remedy and commands of check --json. remedy has all the steps as one
+// line, and commands has their commands.
 //
 // A command that discards rows is left out of commands, so that it appears only next to the text that warns about it.
 // Other commands appear in both results, with one exception: if commands has only the command of the last step, remedy

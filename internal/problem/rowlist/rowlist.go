@@ -227,10 +227,8 @@ func (l List) clone() List {
 	return l
 }
 
-// With returns a copy of the list with the entries added. now becomes the Since of any table that is new to the list.
-func (l List) With(entries []Entry, now time.Time) List { return l.WithAtMost(MaxRows, entries, now) }
-
-// WithAtMost is like With, but stores at most maxIDs ids instead of MaxRows. Further rows are only counted.
+// WithAtMost returns a copy of the list with the entries added. It stores at most maxIDs ids, usually MaxRows, and only
+// counts further rows. now becomes the Since of any table that is new to the list.
 func (l List) WithAtMost(maxIDs int, entries []Entry, now time.Time) List {
 	l = l.clone()
 

@@ -11,7 +11,7 @@ import (
 
 func with(l List, ids ...string) List {
 	for _, id := range ids {
-		l = l.With([]Entry{{Table: "a.o", Reason: Placeholder, ID: id, Rows: 1}}, time.Now())
+		l = l.WithAtMost(MaxRows, []Entry{{Table: "a.o", Reason: Placeholder, ID: id, Rows: 1}}, time.Now())
 	}
 	return l
 }
@@ -48,7 +48,7 @@ func TestAListIsBoundedAndCountsEveryRow(t *testing.T) {
 		for i := range rows {
 			found = append(found, Entry{Table: fmt.Sprint("a.o", i%500), Reason: NewKey, ID: fmt.Sprint(prefix, i), Rows: 1})
 		}
-		l := List{}.With(found, time.Now())
+		l := List{}.WithAtMost(MaxRows, found, time.Now())
 		var count int64
 		for _, n := range l {
 			count += n.Count()

@@ -15,14 +15,14 @@ func TestATrailHasAllUnlistedRowsOrNone(t *testing.T) {
 		{"4 rollback 7", "", ""},
 		{"a dismissal 7", "7", "7"},
 	} {
-		list := List{}.With([]Entry{{Table: "t", ID: "listed", Rows: 1}}, time.Now())
+		list := List{}.WithAtMost(MaxRows, []Entry{{Table: "t", ID: "listed", Rows: 1}}, time.Now())
 		for event := range strings.FieldsSeq(c.events) {
 			switch event {
 			case "rollback":
 				list[0].Trail = UnlistedChecksum{}
 			case "dismissal":
 				seen := list[0].ID()
-				list, _ = list.With([]Entry{{Table: "t", ID: "later", Rows: 1}}, time.Now()).Without(seen)
+				list, _ = list.WithAtMost(MaxRows, []Entry{{Table: "t", ID: "later", Rows: 1}}, time.Now()).Without(seen)
 			default:
 				list = list.WithAtMost(0, []Entry{{Table: "t", ID: strings.TrimPrefix(event, "none"), Rows: 1}}, time.Now())
 			}
@@ -51,7 +51,7 @@ func TestMergedFindingsKeepTheirTrail(t *testing.T) {
 			merged.Merge(&Entry{Table: "t", Key: c.key, ID: id, Rows: 1})
 		}
 
-		n := List{}.With([]Entry{merged}, time.Now())[0]
+		n := List{}.WithAtMost(MaxRows, []Entry{merged}, time.Now())[0]
 		if n.Unlisted != int64(len(ids)) || !n.Trail.IsOf(ids) || n.Trail.Span().String() != c.span {
 			t.Errorf("%s: got %+v", c.ids, n)
 		}

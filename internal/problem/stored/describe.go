@@ -50,10 +50,9 @@ func LossCommands(l loss.Loss) Commands {
 	return c
 }
 
-// LossSteps returns the steps for a possible loss. If c has no Publish command, the steps tell the operator to look for
-// the missing rows. includeRepair then adds a further step that publishes the rows which that search finds. Only the
-// one-line text in Status.Warnings omits that step.
-func (c Commands) LossSteps(includeRepair bool) (steps problem.Steps) {
+// lossSteps returns the steps for a possible loss. If c has no Publish command, the steps tell the operator to look for
+// the missing rows, and to publish the rows which that search finds.
+func (c Commands) lossSteps() (steps problem.Steps) {
 	if c.Rewind != "" {
 		steps = append(steps, problem.Run(problem.Publish,
 			"if this is a mirror that lags by less than an hour, stop the relay and publish the rows again in order with",
@@ -63,10 +62,8 @@ func (c Commands) LossSteps(includeRepair bool) (steps problem.Steps) {
 	if c.Publish != "" {
 		steps = append(steps, problem.Run(problem.Publish, "to publish the missing rows, run", c.Publish))
 	} else {
-		steps = append(steps, problem.Run(problem.Find, "to find the missing rows, run", c.Find))
-	}
-	if c.Publish == "" && includeRepair {
-		steps = append(steps, problem.Run(problem.Publish, "to publish them, out of order, run", c.Find+" --repair"))
+		steps = append(steps, problem.Run(problem.Find, "to find the missing rows, run", c.Find),
+			problem.Run(problem.Publish, "to publish them, out of order, run", c.Find+" --repair"))
 	}
 
 	return append(steps, problem.Run(problem.Finish, "when you are done, clear this problem with", c.Dismiss))
@@ -77,7 +74,7 @@ func (c Commands) LossSteps(includeRepair bool) (steps problem.Steps) {
 func OfLoss(l loss.Loss, c Commands) problem.Problem {
 	p := problem.Problem{
 		ID: l.ID, Code: problem.PossibleLoss, Reason: string(l.Reason), What: quote.Terminal(l.String()),
-		Rows: problem.Rows{From: l.From, To: l.To}, Steps: c.LossSteps(true),
+		Rows: problem.Rows{From: l.From, To: l.To}, Steps: c.lossSteps(),
 	}
 
 	// Count only the rows that are known to be missing: those for which the audit has recorded exact ids. A Wide set of
@@ -115,8 +112,8 @@ func UpdatedCommands(n *rowlist.TableRows) Commands {
 	return c
 }
 
-// UpdatedSteps returns the steps for updated rows.
-func (c Commands) UpdatedSteps() (steps problem.Steps) {
+// updatedSteps returns the steps for updated rows.
+func (c Commands) updatedSteps() (steps problem.Steps) {
 	if c.Publish != "" {
 		steps = append(steps, problem.Run(problem.Publish, "to publish the current values, run", c.Publish))
 	}
@@ -137,7 +134,7 @@ func ofTableRows(n *rowlist.TableRows, code problem.Code, what string, steps pro
 
 // ofUpdated converts one table's list in Checkpoint.Updated to a problem.
 func ofUpdated(n *rowlist.TableRows) problem.Problem {
-	return ofTableRows(n, problem.RowsUpdated, n.Message(), UpdatedCommands(n).UpdatedSteps())
+	return ofTableRows(n, problem.RowsUpdated, n.Message(), UpdatedCommands(n).updatedSteps())
 }
 
 // OfSkipped converts one table's list in Checkpoint.Skipped to a problem. For the list without a table name, the

@@ -13,7 +13,7 @@ import (
 
 func withEveryList() *checkpoint.Checkpoint {
 	list := func(table string) rowlist.List {
-		return rowlist.List{}.With([]rowlist.Entry{{Table: table, ID: "7", Rows: 1}}, time.Now())
+		return rowlist.List{}.WithAtMost(rowlist.MaxRows, []rowlist.Entry{{Table: table, ID: "7", Rows: 1}}, time.Now())
 	}
 	return &checkpoint.Checkpoint{
 		Losses:  loss.List{}.Add(loss.Loss{Reason: loss.Purged}, time.Now()),

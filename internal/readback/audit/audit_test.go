@@ -10,6 +10,7 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/cleanup"
 	"outbox-relay/internal/mysql/catalog"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
@@ -234,7 +235,7 @@ func TestTheDefaultAuditHoldsBackOnlyTablesThatItCanCover(t *testing.T) {
 		a.tables = []relay.AuditTable{{Table: c.uncovered}}
 
 		st, got := a.Status(), releasedThrough(a, table)
-		if got.Equal(through) != c.released || (len(st.Problems) > 0) != c.problem || st.Verified {
+		if got.Equal(through) != c.released || (len(st.Warnings) > 0) != c.problem || st.Verified {
 			t.Errorf("%s: released through %v, with %+v", name, got, st)
 		}
 	}
@@ -267,7 +268,7 @@ func TestUnknownRowsHoldDeletingBack(t *testing.T) {
 		p.commitProgress(&found)
 
 		st, through := a.Status(), releasedThrough(a, catalog.TableName{Schema: "a", Name: "b"})
-		shown := strings.Contains(strings.Join(st.Warnings, " "), "not deleted until")
+		shown := strings.Contains(strings.Join(problem.Lines(st.Warnings), " "), "not deleted until")
 		if releases(a, id) == c.held || through.After(p.previous.Through) == c.held || shown != c.held || st.Unknown != 1 {
 			t.Errorf("%s: %+v, released through %v, with %v", name, st, through, losses)
 		}
@@ -288,7 +289,8 @@ func TestTheCommandForUnknownRowsReachesTheOldest(t *testing.T) {
 		var found passResult
 		found.unknown.addFinding(verify.Finding{Status: verify.Unknown, Time: now, Written: written})
 		p.commitProgress(&found)
-		if got := strings.Join(a.Status().Warnings, " "); !strings.HasSuffix(got, written.Format(time.RFC3339)) {
+		if got := strings.Join(problem.Lines(a.Status().Warnings), " "); !strings.HasSuffix(got,
+			written.Format(time.RFC3339)) {
 			t.Errorf("for a row of %v: %s", written, got)
 		}
 	}
@@ -308,7 +310,7 @@ func TestALossOfHistoryOrOfRecordsVoidsWhatWasAudited(t *testing.T) {
 		a.state.Through, a.state.Passes, a.tables = time.Now(), 1, []relay.AuditTable{{Covered: true}}
 		st, through := a.Status(), releasedThrough(a, catalog.TableName{})
 		if st.Verified != trusted || releases(a, id) != trusted || through.IsZero() == trusted ||
-			strings.Contains(strings.Join(st.Warnings, " "), losses[0].ID) == trusted {
+			strings.Contains(strings.Join(problem.Lines(st.Warnings), " "), losses[0].ID) == trusted {
 			t.Errorf("during %s, released is %t and through %v: %+v", reason, releases(a, id), through, st)
 		}
 	}

@@ -89,7 +89,7 @@ func (a *Auditor) Status() relay.AuditStatus {
 	if a.opts.Deletes {
 		cleanupNote = "; published rows are not deleted in the meantime"
 	}
-	warn := func(p problem.Problem) { st.Problems = append(st.Problems, p) }
+	warn := func(p problem.Problem) { st.Warnings = append(st.Warnings, p) }
 	if err != nil {
 		failing := problem.From(problem.AuditFailing, err).After("the audit cannot run: ")
 		failing.What += cleanupNote
@@ -102,7 +102,7 @@ func (a *Auditor) Status() relay.AuditStatus {
 		warn(behindProblem(lag, waiting, cleanupNote).Following(problem.Stops, "the audit is waiting"+cleanupNote))
 	}
 
-	st.Problems = append(st.Problems,
+	st.Warnings = append(st.Warnings,
 		a.failingTables.Problems("cannot audit", "its new rows are not audited"+cleanupNote)...)
 	// A table that the audit cannot cover is a problem only if the cleanup waits for it.
 	if len(uncovered) > 0 && a.opts.Deletes && !a.opts.ReleasesUncovered {
@@ -135,7 +135,6 @@ func (a *Auditor) Status() relay.AuditStatus {
 		warn(p)
 	}
 
-	st.Warnings = problem.Lines(st.Problems)
 	return st
 }
 

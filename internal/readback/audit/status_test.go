@@ -4,6 +4,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"outbox-relay/internal/problem"
 )
 
 func TestAnAuditThatIsBehindSaysWhetherItWaits(t *testing.T) {
@@ -14,7 +16,7 @@ func TestAnAuditThatIsBehindSaysWhetherItWaits(t *testing.T) {
 	} {
 		a := New(&Options{Delay: time.Second}, nil, noLosses)
 		a.state.Through, a.waitingFor = time.Now().Add(-time.Hour), waiting
-		if got := strings.Join(a.Status().Warnings, " "); !strings.Contains(got, want) {
+		if got := strings.Join(problem.Lines(a.Status().Warnings), " "); !strings.Contains(got, want) {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}

@@ -26,9 +26,9 @@ func TestFixWaitsOnlyForTheCountOfDeadLetters(t *testing.T) {
 		checking []problem.Code
 		waits    bool
 	}{
-		"leftover rows":  {[]problem.Code{problem.RowsPending}, false},
-		"dead letters":   {[]problem.Code{problem.RowsPending, problem.DeadLetters}, true},
-		"an older relay": {nil, true},
+		"leftover rows": {[]problem.Code{problem.RowsPending}, false},
+		"dead letters":  {[]problem.Code{problem.RowsPending, problem.DeadLetters}, true},
+		"nothing known": {nil, true},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			j := &Job{Config: new(config.Config), Relay: checkingRelay{codes: c.checking}}

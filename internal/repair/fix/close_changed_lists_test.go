@@ -55,7 +55,9 @@ func TestWhichChangedRowsCountAsRepairedAndDeleted(t *testing.T) {
 // longList stores a list of changed rows that has these ids, and counts further rows whose ids are unknown.
 func longList(unlisted int64, ids ...string) func(*trial) {
 	return func(w *trial) {
-		w.stored.Filled = listOf(ids...).With([]rowlist.Entry{{Table: "app.o", Rows: unlisted}}, time.Now())
+		w.stored.Filled = listOf(ids...).WithAtMost(rowlist.MaxRows, []rowlist.Entry{
+			{Table: "app.o", Rows: unlisted},
+		}, time.Now())
 	}
 }
 

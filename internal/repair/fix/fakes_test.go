@@ -76,7 +76,7 @@ func relayed(id string) verify.Finding {
 
 func listOf(ids ...string) (list rowlist.List) {
 	for _, id := range ids {
-		list = list.With([]rowlist.Entry{{Table: "app.o", ID: id, Rows: 1}}, time.Now())
+		list = list.WithAtMost(rowlist.MaxRows, []rowlist.Entry{{Table: "app.o", ID: id, Rows: 1}}, time.Now())
 	}
 	return list
 }
@@ -138,7 +138,9 @@ func (w *world) Skip(position string) error {
 	if h.Loss != "" {
 		w.addLoss(loss.Reason(h.Loss))
 	} else {
-		w.stored.Skipped = w.stored.Skipped.With([]rowlist.Entry{{Table: h.Table, ID: h.ID, Rows: 1}}, time.Now())
+		w.stored.Skipped = w.stored.Skipped.WithAtMost(rowlist.MaxRows, []rowlist.Entry{
+			{Table: h.Table, ID: h.ID, Rows: 1},
+		}, time.Now())
 	}
 	return nil
 }

@@ -138,7 +138,7 @@ func (j *Job) Run(ctx context.Context) (o Outcome, err error) {
 
 	// Select from the relay's list, and add unlisted, the problems that the search for leftover rows finds.
 	unwanted := func(p problem.Problem) bool { return j.ID != "" && p.ID != j.ID }
-	selected := slices.DeleteFunc(slices.Clone(report.List(st)), unwanted)
+	selected := slices.DeleteFunc(slices.Clone(st.Problems), unwanted)
 	var unlisted []problem.Problem
 	if j.shouldFindLeftovers(st, selected) {
 		if unlisted, err = j.findLeftoverProblems(ctx); err != nil {
@@ -167,13 +167,12 @@ func (j *Job) Run(ctx context.Context) (o Outcome, err error) {
 
 // awaitCountedStatus returns the relay's status. A relay that has just started cannot tell whether it has problems
 // until it has counted its dead letters, and its Status.Problems is nil until then. The function waits for that count,
-// unless the relay already reports some problem. report.List can show such a problem, because it builds a list from the
-// other fields of the status while Problems is nil. The function does not wait for the relay's other checks, which can
-// take minutes: fix looks for leftover rows itself.
+// unless the relay already reports some problem. It does not wait for the relay's other checks, which can take
+// minutes: fix looks for leftover rows itself.
 func (j *Job) awaitCountedStatus(ctx context.Context) (*relay.Status, error) {
 	for deadline := time.Now().Add(deadLetterCountTimeout); time.Now().Before(deadline); {
 		st, err := j.Relay.Status()
-		if err != nil || st.Problems != nil || len(report.List(st)) > 0 {
+		if err != nil || st.Problems != nil {
 			return st, err
 		}
 		if len(st.Checking) > 0 && !slices.Contains(st.Checking, problem.DeadLetters) {
@@ -221,7 +220,7 @@ func (j *Job) runEach(ctx context.Context, selected, unlisted []problem.Problem)
 }
 
 func findProblem(st *relay.Status, match func(problem.Problem) bool) (problem.Problem, bool) {
-	list := report.List(st)
+	list := st.Problems
 	if i := slices.IndexFunc(list, match); i >= 0 {
 		return list[i], true
 	}

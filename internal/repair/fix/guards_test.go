@@ -323,7 +323,9 @@ func TestWhatEndsAfterAnotherCommandHasPublished(t *testing.T) {
 
 func TestGuardsOfAListThatHasChanged(t *testing.T) {
 	grows := func(w *trial) {
-		w.stored.Skipped = w.stored.Skipped.With([]rowlist.Entry{{Table: "app.o", ID: "8", Rows: 1}}, time.Now())
+		w.stored.Skipped = w.stored.Skipped.WithAtMost(rowlist.MaxRows, []rowlist.Entry{
+			{Table: "app.o", ID: "8", Rows: 1},
+		}, time.Now())
 	}
 	later := func(*trial) { time.Sleep(time.Minute) } // so that the lists have different ids
 	moves := func(w *trial) { w.stored.Skipped[0].Table = "app.other" }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"outbox-relay/internal/deadletter"
+	"outbox-relay/internal/problem"
 	"outbox-relay/relay"
 	"outbox-relay/relay/kafka"
 	"outbox-relay/relay/kafkasink"
@@ -138,7 +139,7 @@ func (s *kafkaSender) drainAfterAbort(aborted context.Context) error {
 	wait := ackTimeout
 	if !errors.As(err, new(*deadletter.RefusedError)) {
 		wait = stopTimeout
-		for _, stall := range s.sink.Stats().Stalled {
+		for _, stall := range problem.Lines(s.sink.Stats().Stalled) {
 			err = fmt.Errorf("%w; %s", err, stall)
 		}
 	}
@@ -177,7 +178,7 @@ func (s *kafkaSender) connect(ctx context.Context) error {
 
 func (s *kafkaSender) disconnect() {
 	if s.sink != nil {
-		s.warnings = s.sink.Stats().Warnings
+		s.warnings = problem.Lines(s.sink.Stats().Warnings)
 		s.stopSink()
 		s.sink = nil
 	}

@@ -3,7 +3,6 @@ package pendingrows
 import (
 	"cmp"
 	"fmt"
-	"slices"
 	"sync"
 	"time"
 
@@ -79,8 +78,8 @@ func (h *health) recordPoll(tables []*table, troubles []problem.Problem, serverW
 	s, heldBack := &h.reader, 0
 	s.LastError = nil
 	s.FailingSince = time.Time{}
-	s.Stale = ""
-	s.Problems = troubles
+	s.Stale = nil
+	s.Warnings = troubles
 	clear(h.stalledRows)
 
 	for _, t := range tables {
@@ -88,27 +87,28 @@ func (h *health) recordPoll(tables []*table, troubles []problem.Problem, serverW
 			h.stalledRows[topic] += n
 		}
 		heldBack += t.heldBack
-		s.Stale = cmp.Or(s.Stale, t.blockedReason())
+		if reason := t.blockedReason(); reason != "" && s.Stale == nil {
+			s.Stale = new(problem.New(problem.SourceStale, reason))
+		}
 		for _, warning := range [...]*problem.Problem{t.wrongZone, t.unknownRows, t.indexProblem} {
-			if warning != nil && len(s.Problems) < maxWarnings {
-				s.Problems = append(s.Problems, *warning)
+			if warning != nil && len(s.Warnings) < maxWarnings {
+				s.Warnings = append(s.Warnings, *warning)
 			}
 		}
 	}
 
 	if len(tables) == 0 {
-		s.Problems = append(s.Problems, problem.New(problem.SourceWarning, "no table matches the rules",
+		s.Warnings = append(s.Warnings, problem.New(problem.SourceWarning, "no table matches the rules",
 			problem.Do("check the table patterns in the rules, and the privileges of the relay's user")))
 	}
 	if serverWarning != "" {
-		s.Problems = append(s.Problems, problem.New(problem.SourceWarning, serverWarning))
+		s.Warnings = append(s.Warnings, problem.New(problem.SourceWarning, serverWarning))
 	}
 	if loginErr != nil {
 		failing := problem.From(problem.SourceWarning, loginErr)
-		s.Problems = append(s.Problems, failing.Following([]problem.Code{problem.MySQLUnavailable}, problem.Implied))
+		s.Warnings = append(s.Warnings, failing.Following([]problem.Code{problem.MySQLUnavailable}, problem.Implied))
 	}
 
-	s.Warnings = problem.Lines(s.Problems)
 	h.heldBack.Set(float64(heldBack))
 }
 
@@ -130,7 +130,7 @@ func (h *health) status() binlog.Status {
 	if h.writeErr != nil && time.Since(h.writeSince) > writePatience {
 		unmarked := problem.From(problem.SourceStale, h.writeErr).
 			After(fmt.Sprintf("rows cannot be marked since %s: ", h.writeSince.UTC().Format(time.RFC3339)))
-		s.Stale, s.Problems = unmarked.Line(), append(slices.Clip(s.Problems), unmarked)
+		s.Stale = &unmarked
 	}
 	return s
 }

@@ -9,6 +9,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/internal/mysql/catalog"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/checks"
 	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/testkit/sandbox"
@@ -245,7 +246,7 @@ func TestRowsInAnUnknownStateAreReported(t *testing.T) {
 			f.contains(f.finding("statuses").What, c.want)
 			p, _ := f.start()
 			f.publishes(p, "")
-			f.contains(p.Status().Warnings, c.want)
+			f.contains(problem.Lines(p.Status().Warnings), c.want)
 
 			b, values := NewBacklog(f.o), map[series]float64{}
 			f.must(b.measure(f.ctx, map[series]float64{}))

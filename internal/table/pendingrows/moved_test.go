@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/testkit/sandbox"
 )
 
@@ -58,7 +59,7 @@ func TestAnAddressThatMovedToWhereLoginsFailIsReported(t *testing.T) {
 	p, _ := f.start()
 	warns := func(text string) bool {
 		f.claim(p)
-		return strings.Contains(strings.Join(p.Status().Warnings, " "), text)
+		return strings.Contains(strings.Join(problem.Lines(p.Status().Warnings), " "), text)
 	}
 	const failing = "new connections fail"
 	f.equal(warns(failing), "false")

@@ -1,6 +1,7 @@
 package pendingrows
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -11,6 +12,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/internal/mysql/mysqlsession"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/checks"
 	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/testkit/sandbox"
@@ -60,7 +62,7 @@ func TestUnavailableRowHoldsBackOnlyItsKey(t *testing.T) {
 		f.must(lock.Commit())
 		f.publishes(p, "2 5")
 		p.tables[0].blockedSince = time.Now().Add(-2 * blockedLimit)
-		if f.publishes(p, ""); !strings.HasPrefix(p.Status().Stale, "row 3 of") {
+		if f.publishes(p, ""); !strings.HasPrefix(cmp.Or(p.Status().Stale, new(problem.Problem)).What, "row 3 of") {
 			t.Errorf("a row that stays leased is reported as %q", p.Status().Stale)
 		}
 		f.exec("UPDATE outbox SET locked_until = NOW() WHERE id = 3")

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/testkit/sandbox"
 )
 
@@ -96,7 +97,7 @@ func TestScheduledRowsAreNotPolledInAZoneThatTheyContradict(t *testing.T) {
 		f.exec(fmt.Sprintf("INSERT INTO outbox (k, created_at, available_at) "+
 			"VALUES ('later', %s, %s + INTERVAL 1 HOUR), ('now', %[1]s, %[2]s)", c.created, c.now))
 		f.publishes(p, c.published)
-		got := strings.Join(p.Status().Warnings, "\n")
+		got := strings.Join(problem.Lines(p.Status().Warnings), "\n")
 		if !strings.Contains(got, c.wantsProblem) || (got == "") != (c.wantsProblem == "") {
 			t.Errorf("%+v: the warnings are %q", c, got)
 		}

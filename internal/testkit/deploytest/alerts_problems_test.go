@@ -11,14 +11,25 @@ import (
 
 func listed(code problem.Code) string { return fmt.Sprintf("problems code=%q", code) }
 
+func why(code problem.Code, reason string) string {
+	return fmt.Sprintf("row_problems code=%q,reason=%q", code, reason)
+}
+
 // incidentsOfOtherProblems have one alert for one cause, and two for two.
 func incidentsOfOtherProblems() []incident {
 	restored := listed(problem.ServerRestored)
 	return []incident{
 		change("ServerRestored", restored, "0x66 1x3", "1x68 0x1"),
 		{"ServerRestored", series{restored: "0x65 1x4", "given_up_transactions_total": "_x66 1x4"}, nil},
-		{"PossibleLoss", series{restored: one, `possible_losses reason="binlog_reset"`: one}, nil},
-		{"PossibleLoss ServerRestored", series{restored: one, `possible_losses reason="audit"`: one}, nil},
+		{
+			"PossibleLoss", series{
+				restored: one, `possible_losses reason="binlog_reset"`: one, why(problem.PossibleLoss, "binlog_reset"): one,
+			}, nil,
+		},
+		{
+			"PossibleLoss ServerRestored",
+			series{restored: one, `possible_losses reason="audit"`: one, why(problem.PossibleLoss, "audit"): one}, nil,
+		},
 
 		change("Problem", listed(problem.RuleWarning), one, "0x60 1x9"),
 		{"Problem AuditUnknown", series{listed(problem.TableFailing): one, "audit_unknown_rows": one}, nil},
@@ -50,12 +61,12 @@ func TestEveryProblemRaisesOneAlert(t *testing.T) {
 
 		problem.Paused:         {"Paused", series{"paused": one}},
 		problem.PurgeNear:      {"PurgeNear", series{"purge_near": one}},
-		problem.PossibleLoss:   {"PossibleLoss", series{"possible_losses": one}},
+		problem.PossibleLoss:   {"PossibleLoss", series{"possible_losses": one, why(problem.PossibleLoss, "purged"): one}},
 		problem.RowsUpdated:    {"RowsUpdated", series{"updated_rows": one}},
 		problem.RowsPending:    {"RowsPending", series{`row_problems code="rows_pending"`: one}},
 		problem.ReloadFailed:   {"ReloadFailed", series{reloaded: zero}},
-		problem.DeadLetters:    {alert: "DeadLetters"},
-		problem.RowsSkipped:    {alert: "PoisonRows"},
+		problem.DeadLetters:    {"DeadLetters", series{why(problem.DeadLetters, ""): one}},
+		problem.RowsSkipped:    {"PoisonRows", series{why(problem.RowsSkipped, ""): one}},
 		problem.TableRenamed:   {alert: "TableRenamed"},
 		problem.ServerRestored: {alert: "ServerRestored"},
 	}

@@ -10,6 +10,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/testkit/sandbox"
 )
 
@@ -66,8 +67,8 @@ func incidents() []incident {
 		{"Paused", series{"paused": one, "ready": zero}, series{"paused": "0x20 1x49", "ready": "1x20 0x49"}},
 		{"Behind", series{"lag_seconds": "61x70"}, series{"lag_seconds": "0x20 0+60x49", "paused": "0x20 1x49"}},
 		{"TopicStalled NotReady", series{"stalled_topics": one, "ready": zero}, series{"stalled_topics": zero}},
-		change("PossibleLoss", `possible_losses reason="purged"`, "_x69 1", gone),
-		{"PossibleLoss NobodyActive", series{`possible_losses reason="purged"`: gone, active: "1x50 0x19"}, nil},
+		change("PossibleLoss", why(problem.PossibleLoss, "purged"), "_x69 1", gone),
+		{"PossibleLoss NobodyActive", series{why(problem.PossibleLoss, "purged"): gone, active: "1x50 0x19"}, nil},
 		{"Halted", series{"poison_total": "_x65 1x5", `halted reason="poison"`: "_x65 1x5"}, nil},
 		{
 			"AuditBehind", series{"audit_lag_seconds": "481x70", "audit_delay_seconds": "60x70"},
@@ -176,19 +177,26 @@ func incidentsOfRows() []incident {
 		givenUp     = "given_up_transactions_total"
 		oldest      = "oldest_pending_seconds"
 	)
-	why := func(code, reason string) string { return fmt.Sprintf("row_problems code=%q,reason=%q", code, reason) }
+	nullKey, nullLetter := why(problem.RowsSkipped, "null"), why(problem.DeadLetters, "null")
+	lost := why(problem.PossibleLoss, "purged")
 
 	return []incident{
-		{"PoisonRows", series{skipped: one, why("rows_skipped", "null"): one}, series{skipped: closed, "poison_total": late}},
-		{"PoisonRows NobodyActive", series{why("rows_skipped", "null"): gone, active: "1x50 0x19"}, nil},
+		{"PoisonRows", series{skipped: one, nullKey: one}, series{skipped: closed, "poison_total": late}},
+		{"PoisonRows NobodyActive", series{nullKey: gone, active: "1x50 0x19"}, nil},
 		{"Halted", series{halted: one, "stalled_topics": one}, nil},
 		{"Halted TopicStalled", series{halted: one, "stalled_topics": one, `problems code="topic_stalled"`: one}, nil},
-		{"PoisonRows HaltSkipped", series{skipped: early, "skips_total": early}, series{"skips_total": late}},
-		{"PoisonRows RowsFailed", series{skipped: one, "failed_rows": one}, series{skipped: closed, "failed_rows": one}},
-		{"DeadLetters", series{letters: one, why("dead_letters", "null"): one}, series{"dead_letters_total": late}},
-		{"DeadLetters PoisonRows", series{letters: one, skipped: one}, series{letters: closed, skipped: closed}},
-		{"PossibleLoss", series{why("possible_loss", "purged"): one, purged: one, audited: one}, nil},
-		{"PossibleLoss", series{purged: late, givenUp: late}, series{purged: closed, givenUp: late}},
+		{"PoisonRows HaltSkipped", series{skipped: early, nullKey: early, "skips_total": early}, series{"skips_total": late}},
+		{
+			"PoisonRows RowsFailed", series{skipped: one, nullKey: one, "failed_rows": one},
+			series{skipped: closed, "failed_rows": one},
+		},
+		{"DeadLetters", series{letters: one, nullLetter: one}, series{"dead_letters_total": late}},
+		{
+			"DeadLetters PoisonRows", series{letters: one, nullLetter: one, skipped: one, nullKey: one},
+			series{letters: closed, skipped: closed},
+		},
+		{"PossibleLoss", series{lost: one, purged: one, audited: one}, nil},
+		{"PossibleLoss", series{lost: late, purged: late, givenUp: late}, series{purged: closed, givenUp: late}},
 		change("RowsPending", `row_problems code="rows_pending",table="a.b"`, one, "1x68 stale"),
 		{"MarkingAbandoned", series{abandoned: early, pending: one, oldest: one}, series{abandoned: late, oldest: zero}},
 		{"MarkingAbandoned", series{refused: late, oldest: zero}, series{abandoned: late, "audit_delay_seconds": one}},

@@ -58,7 +58,7 @@ func TestTheAuditNamesEveryFaultWhileItSamples(t *testing.T) {
 			if a := st.Audit; a.Checked != 806 || a.Missing+a.Unknown != 3 || !a.Sampling {
 				t.Errorf("the audit says %+v", a)
 			}
-			named := fmt.Sprint(onlyLoss(t, s.relay, loss.Audit).Warning(), st.Warnings)
+			named := fmt.Sprint(onlyLoss(t, s.relay, loss.Audit).Problem().Line(), st.Warnings)
 			for _, key := range []string{"unlogged", "lost", "changed"} {
 				if !strings.Contains(named, s.idOf(key)) {
 					t.Errorf("the row %s, with id %s, is not named: %s", key, s.idOf(key), named)

@@ -209,8 +209,9 @@ func TestAuditKeepsRowsUntilTheyAreReadBack(t *testing.T) {
 			s.run()
 			st := s.audited()
 			p := onlyLoss(t, s.relay, loss.Audit)
-			if st.Audit.Verified || st.Audit.Missing != 1 || !strings.Contains(p.Warning(), "orders_outbox id 2 not in Kafka") {
-				t.Fatalf("%+v: %s", st.Audit, p.Warning())
+			if st.Audit.Verified || st.Audit.Missing != 1 || !strings.Contains(p.Problem().Line(),
+				"orders_outbox id 2 not in Kafka") {
+				t.Fatalf("%+v: %s", st.Audit, p.Problem().Line())
 			}
 			commandSays(t, s.relay, 0, "1 missing", "status")
 			stayed()

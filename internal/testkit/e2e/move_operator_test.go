@@ -184,7 +184,7 @@ func (m *moveOperator) dismiss() {
 	if len(m.losses) != 1 {
 		m.t.Fatalf("want one possible loss: %+v", m.losses)
 	}
-	m.t.Log(m.losses[0].Warning())
+	m.t.Log(m.losses[0].Problem().Line())
 	m.run(0, m.losses[0].Dismiss)
 }
 

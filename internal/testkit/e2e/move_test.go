@@ -297,7 +297,7 @@ func TestMoveToANewKafkaWithTheAudit(t *testing.T) {
 func (m *moveOperator) dismissMove() {
 	m.awaitLosses()
 	for _, l := range m.losses {
-		if m.t.Log(l.Warning()); l.Reason != loss.Audit {
+		if m.t.Log(l.Problem().Line()); l.Reason != loss.Audit {
 			m.run(0, l.Dismiss)
 		}
 	}
@@ -550,8 +550,9 @@ func (m *moveOperator) moveToMirror(mirror []string, whole ...string) {
 		m.useBrokers(mirror[0])
 	}
 	m.follow("A Kafka mirror that lags", 0)
-	if l := m.losses[0]; l.Reason != loss.KafkaCluster || !strings.Contains(l.Warning(), "checkpoint set --time 2") {
-		m.t.Errorf("the possible loss is %s", l.Warning())
+	if l := m.losses[0]; l.Reason != loss.KafkaCluster || !strings.Contains(l.Problem().Line(),
+		"checkpoint set --time 2") {
+		m.t.Errorf("the possible loss is %s", l.Problem().Line())
 	}
 	report := m.account(1, mirror)
 	if m.t.Logf("the mirror lacked %d rows", lacking); lacking == 0 || report.Duplicates > repeatable {

@@ -181,7 +181,7 @@ func (s *changingSite) repairAsAdvised(ids ...string) {
 	out, _ := runAdvised(s.t, p.Repair+" --yes")
 	for _, id := range ids {
 		if !strings.Contains(out, "orders_outbox id "+id+" ") {
-			s.t.Fatalf("row %s is not named: %s\n%s", id, p.Warning(), out)
+			s.t.Fatalf("row %s is not named: %s\n%s", id, p.Problem().Line(), out)
 		}
 	}
 	s.command(s.relay, "dismiss", p.ID)

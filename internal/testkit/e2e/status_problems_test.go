@@ -62,7 +62,7 @@ func TestTheAuditIsNotAllClearBesideUndeliveredRows(t *testing.T) {
 			stop(t, s.relay)
 			s.relay = start(t, s.Site, s.options)
 			waitStatus(t, s.relay, "the problem is listed again", func(st relay.Status) bool {
-				if strings.Contains(report.Headline(&st, report.List(&st)), "publishing. No problems") {
+				if strings.Contains(report.Headline(&st, st.Problems), "publishing. No problems") {
 					t.Fatal("a restart gives the all-clear")
 				}
 				return len(st.Problems) > 0
