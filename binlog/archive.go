@@ -106,11 +106,11 @@ func (a *archive) refresh(ctx context.Context, c *Conn, s *Server, kind gtid.Kin
 		known[f.File] = f
 		earlier = append(earlier, f.File)
 	}
-	listed, err := binlogfile.List(ctx, c.login().BinlogDir, earlier)
+	listed, err := binlogfile.List(ctx, c.Login().BinlogDir, earlier)
 	if err != nil {
 		return err
 	}
-	a.login, a.server = c.login(), s
+	a.login, a.server = c.Login(), s
 	a.kind = kind
 	a.purged, a.generated = s.Purged, generatedBy(s.UUID)
 	a.files = nil
@@ -139,7 +139,7 @@ func (a *archive) refresh(ctx context.Context, c *Conn, s *Server, kind gtid.Kin
 			f.needs.AddSet(f.unlogged)
 		}
 		switch {
-		case f.MariaDB != c.mariaDB():
+		case f.MariaDB != c.MariaDB():
 			f.foreign = foreignBecause("MySQL and MariaDB cannot share one")
 		case kind == gtid.KindFile:
 			f.count = f.Number

@@ -40,7 +40,7 @@ func (r *Reader) findGapOrArchivedFile(
 ) (*archivedFile, *SourceError, error) {
 	// purged is the halt for the whole gap, regardless of the archive, or nil if there is no gap.
 	purged, a := PurgedGap(s, read), &r.archive
-	if purged == nil || c.login().BinlogDir == "" {
+	if purged == nil || c.Login().BinlogDir == "" {
 		return nil, purged, nil
 	}
 
@@ -85,7 +85,7 @@ func (r *Reader) findGapOrArchivedFile(
 
 	// purgedError always begins with one step that tells the operator to set up an archive. There is an archive already,
 	// so replace that step and keep the others. advise changes e in place.
-	copyFiles := "copy intact binlog files into " + quote.Terminal(c.login().BinlogDir) +
+	copyFiles := "copy intact binlog files into " + quote.Terminal(c.Login().BinlogDir) +
 		"; the relay then continues by itself"
 	_ = e.advise(gapRemedy(copyFiles, gap), e.Advice()[1:])
 	return nil, e, nil

@@ -39,7 +39,7 @@ var errArchiveEnded = errors.New("source.binlog_dir has no further transaction")
 // startArchive is startDump for a position whose next transactions the server has purged. It reports false if there
 // are none.
 func (r *Reader) startArchive(ctx context.Context, c *Conn, s *Server) (bool, error) {
-	if c.login().BinlogDir == "" {
+	if c.Login().BinlogDir == "" {
 		return false, nil
 	}
 	f, purged, err := r.findGapOrArchivedFile(ctx, c, s, r.gtids.seen)
@@ -317,7 +317,7 @@ func (r *Reader) endArchived(err error) error {
 // dryRunArchive reads Login.BinlogDir from a position until the server can continue, and returns the possible
 // loss or the error that a Reader would meet on the way.
 func (c *Conn) dryRunArchive(ctx context.Context, s *Server, from *gtid.Set, place Place) (*loss.Loss, error) {
-	o := scanOptions(c.login(), from)
+	o := scanOptions(c.Login(), from)
 	o.Place = place
 	r, err := newScanner(o, scanTargets{})
 	if err != nil {

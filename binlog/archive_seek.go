@@ -33,7 +33,7 @@ func (h *fileHead) begunBefore(t time.Time) bool { return int64(h.created) < t.U
 // whose headers cannot be read are returned separately.
 func (c *Conn) archiveBefore(ctx context.Context, s *Server) (a *archive, unreadable []*archivedFile, err error) {
 	a = new(archive)
-	if c.login().BinlogDir == "" || s.Purged.IsEmpty() {
+	if c.Login().BinlogDir == "" || s.Purged.IsEmpty() {
 		return a, nil, nil
 	}
 	if err = a.refresh(ctx, c, s, c.positionKind(s), gtid.Origin{}); binlogfile.Inaccessible(err) {

@@ -71,14 +71,14 @@ func (c *columnTracker) lookUpDisplays(key catalog.TableName, t *event.Table) er
 // describeToday returns the layout that a table has now, or nil if it is gone or the user may not see it.
 func (c *columnTracker) describeToday(key catalog.TableName) (ddl.Layout, error) {
 	c.reader.opts.BeforeWait()
-	login := c.reader.dump.conn.login()
+	login := c.reader.dump.conn.Login()
 	conn, err := Dial(c.reader.ctx, login)
 	if err != nil {
 		return nil, fmt.Errorf("looking up columns on %s: %w", login.At(), err)
 	}
-	defer conn.logOut()
+	defer conn.Close()
 
-	described, err := catalog.Layouts(c.reader.ctx, conn.base(), lookupTimeout, c.spelled([]catalog.TableName{key}))
+	described, err := catalog.Layouts(c.reader.ctx, conn.Conn, lookupTimeout, c.spelled([]catalog.TableName{key}))
 	if err != nil {
 		return nil, fmt.Errorf("looking up columns on %s: %w", login.At(), err)
 	}

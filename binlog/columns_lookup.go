@@ -82,13 +82,13 @@ func (c *columnTracker) mustList() bool {
 // includes all tables that match a pattern. Its error is a failure of the server or the connection.
 func (c *columnTracker) lookUp(tables []catalog.TableName, from *gtid.Set) (lookupResults, error) {
 	c.reader.opts.BeforeWait()
-	login := c.reader.dump.conn.login()
+	login := c.reader.dump.conn.Login()
 	failed := func(err error) error { return fmt.Errorf("looking up columns on %s: %w", login.At(), err) }
 	conn, err := Dial(c.reader.ctx, login)
 	if err != nil {
 		return nil, failed(err)
 	}
-	defer conn.logOut()
+	defer conn.Close()
 	if tables, err = c.withMatching(conn, tables); err != nil {
 		return nil, failed(err)
 	}
@@ -119,7 +119,7 @@ func (c *columnTracker) lookUp(tables []catalog.TableName, from *gtid.Set) (look
 // withMatching adds the unknown tables of patterns if they are due, and removes duplicates.
 func (c *columnTracker) withMatching(conn *Conn, tables []catalog.TableName) ([]catalog.TableName, error) {
 	if c.mustList() {
-		err := catalog.EachTable(c.reader.ctx, conn.base(), lookupTimeout, func(name catalog.TableName) {
+		err := catalog.EachTable(c.reader.ctx, conn.Conn, lookupTimeout, func(name catalog.TableName) {
 			if key := c.key(name); c.watches(key) && c.Current(key) == nil {
 				tables = append(tables, key)
 			}
@@ -166,7 +166,7 @@ func (c *columnTracker) lookUpOnce(conn *Conn, tables []catalog.TableName, from 
 		return nil, err
 	}
 
-	err = a.scan(c.reader.dump.conn.login(), from)
+	err = a.scan(c.reader.dump.conn.Login(), from)
 	if hole, ok := errors.AsType[*SourceError](err); ok && hole.Reason == ReasonPurged && c.reader.dump.archive != nil {
 		for _, result := range a.results { // the hole lies ahead, so a skip of it would not prove these columns
 			result.err = cmp.Or(result.err, fmt.Errorf("later schema changes are unknown: %s", hole.Detail))
@@ -206,7 +206,7 @@ func (c *columnTracker) describe(conn *Conn, tables []catalog.TableName, results
 	}
 
 	spelled := c.spelled(tables)
-	described, err := catalog.Layouts(c.reader.ctx, conn.base(), lookupTimeout, spelled)
+	described, err := catalog.Layouts(c.reader.ctx, conn.Conn, lookupTimeout, spelled)
 	if err != nil {
 		return err
 	}
@@ -215,7 +215,7 @@ func (c *columnTracker) describe(conn *Conn, tables []catalog.TableName, results
 		result.layout = described[i]
 		// A view has no primary key. Its columns say nothing about the rows of a table that once had its name.
 		if result.layout != nil && !slices.ContainsFunc(result.layout, func(c ddl.Column) bool { return c.PrimaryKey }) {
-			if err := catalog.RejectView(c.reader.ctx, conn.base(), lookupTimeout, spelled[i]); mysqlconn.TableMissing(err) {
+			if err := catalog.RejectView(c.reader.ctx, conn.Conn, lookupTimeout, spelled[i]); mysqlconn.TableMissing(err) {
 				result.layout = nil
 			} else if err != nil {
 				return err

@@ -166,7 +166,7 @@ func TestColumnsOfTheServerAreThoseOfTheBinlog(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer c.Close()
-		got, err := catalog.Columns(b.ctx, (*mysqlconn.Conn)(c), time.Minute, catalog.TableName{Schema: b.name, Name: "o"})
+		got, err := catalog.Columns(b.ctx, c.Conn, time.Minute, catalog.TableName{Schema: b.name, Name: "o"})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -194,7 +194,7 @@ func TestMembersThatTheServerCannotShowAreNotInvented(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	got, err := catalog.Columns(b.ctx, (*mysqlconn.Conn)(c), time.Minute, catalog.TableName{Schema: b.name, Name: "e"})
+	got, err := catalog.Columns(b.ctx, c.Conn, time.Minute, catalog.TableName{Schema: b.name, Name: "e"})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -4,9 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"time"
 
-	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/mysqlsession"
 )
@@ -16,52 +14,25 @@ const queryTimeout = mysqlconn.DefaultTimeout
 
 // Conn is an authenticated MySQL connection that can also examine the server's binlog. It is not safe for concurrent
 // use.
-type Conn mysqlconn.Conn
+type Conn struct{ *mysqlconn.Conn }
 
 // Dial connects, authenticates and pins the session settings. It blocks for at most l.Timeout (10 s by default), also
 // if the server hangs, and returns early when ctx ends. The connection is closed when ctx ends.
 func Dial(ctx context.Context, l mysqlconn.Login) (*Conn, error) {
-	c, err := mysqlconn.Dial(ctx, l)
-	return (*Conn)(c), err
+	return wrap(mysqlconn.Dial(ctx, l))
 }
 
-func (c *Conn) base() *mysqlconn.Conn  { return (*mysqlconn.Conn)(c) }
-func (c *Conn) login() mysqlconn.Login { return c.base().Login() }
-func (c *Conn) mariaDB() bool          { return c.base().MariaDB() }
-func (c *Conn) mysql57() bool          { return c.base().MySQL57() }
-
-// Close closes the socket immediately, which unblocks any call that waits on it.
-func (c *Conn) Close() error { return c.base().Abort() }
-
-// logOut is like Close, but between commands the server counts no aborted client.
-func (c *Conn) logOut() { c.base().Close() }
-
-// Instance identifies the connection's server. Unlike Server.UUID, it tells a server from its copy.
-func (c *Conn) Instance(ctx context.Context) (string, error) { return c.base().Instance(ctx) }
-
-// Rows runs a statement and returns all its rows as text, with "" for NULL. It waits at most timeout. The whole result
-// is held in memory, so it should be small.
-func (c *Conn) Rows(ctx context.Context, timeout time.Duration, statement string) ([][]string, error) {
-	return c.base().Rows(ctx, timeout, statement)
-}
-
-// Query is like Rows, but returns only the first column of the first row, or "" if there is none.
-func (c *Conn) Query(ctx context.Context, timeout time.Duration, statement string) (string, error) {
-	return c.base().Query(ctx, timeout, statement)
-}
-
-// MatchingTables returns the tables that match a pattern now, sorted by name. It finds only tables on which the user
-// has a privilege. With fold, case is ignored. It blocks up to timeout.
-func (c *Conn) MatchingTables(
-	ctx context.Context, timeout time.Duration, pattern catalog.TableName, fold bool,
-) ([]catalog.TableName, error) {
-	return catalog.MatchingTables(ctx, c.base(), timeout, pattern, fold)
+func wrap(c *mysqlconn.Conn, err error) (*Conn, error) {
+	if err != nil {
+		return nil, err
+	}
+	return &Conn{c}, nil
 }
 
 // redial opens another connection to s. It returns mysqlconn.ErrOtherServer if the address leads only to other servers.
 func redial(ctx context.Context, l mysqlconn.Login, s *Server) (*Conn, error) {
-	c, err := mysqlconn.DialUntil(ctx, l, func(c *mysqlconn.Conn) error { return (*Conn)(c).checkRole(ctx, s, anyRole) })
-	return (*Conn)(c), err
+	isServer := func(c *mysqlconn.Conn) error { return (&Conn{c}).checkRole(ctx, s, anyRole) }
+	return wrap(mysqlconn.DialUntil(ctx, l, isServer))
 }
 
 // anyRole makes a check accept a read-only server too. It is the opposite of Options.Primary.

@@ -15,7 +15,8 @@ import (
 // A host name is resolved once per round, and each of its IP addresses counts as a server. A Tour is not safe for
 // concurrent use.
 type Tour struct {
-	servers   mysqlconn.Rotation
+	mysqlconn.Rotation
+
 	refusal   *SourceError // this round's first permanent error of a writable server
 	refusedAt time.Time    // since when every round has ended with a refusal
 }
@@ -25,7 +26,7 @@ const refusalPatience = 5 * time.Second
 
 // NewTour returns a Tour of the addresses, each of which replaces login.Address in turn.
 func NewTour(login mysqlconn.Login, addresses []string) *Tour {
-	return &Tour{servers: *mysqlconn.NewRotation(login, addresses)}
+	return &Tour{Rotation: *mysqlconn.NewRotation(login, addresses)}
 }
 
 // Next returns the login for the next server. At the start of a round it may block up to 2 s for each host name.
@@ -33,27 +34,18 @@ func (t *Tour) Next(ctx context.Context) mysqlconn.Login {
 	if fresh, _ := t.Fresh(); fresh {
 		t.refusal = nil
 	}
-	return t.servers.Next(ctx)
+	return t.Rotation.Next(ctx)
 }
-
-// Fresh reports whether the next server starts a round, and how many rounds are complete by then.
-func (t *Tour) Fresh() (fresh bool, rounds int) { return t.servers.Fresh() }
 
 // Restart returns to the first address.
 func (t *Tour) Restart() {
-	t.servers.Restart()
+	t.Rotation.Restart()
 	t.refusedAt = time.Time{}
 }
 
-// All reports whether Next has returned every server.
-func (t *Tour) All() bool { return t.servers.All() }
-
-// Servers returns one login for each server of a round, without advancing the rotation.
-func (t *Tour) Servers(ctx context.Context) []mysqlconn.Login { return t.servers.Servers(ctx) }
-
 // Worked records that the server that Next last returned is usable.
 func (t *Tour) Worked() {
-	t.servers.Worked()
+	t.Rotation.Worked()
 	t.refusal, t.refusedAt = nil, time.Time{}
 }
 
@@ -64,7 +56,7 @@ func (t *Tour) Failed(err error, permanent bool) error {
 	if e, ok := errors.AsType[*SourceError](err); ok && e.writable && t.refusal == nil {
 		t.refusal = e
 	}
-	if err := t.servers.Failed(err, permanent); err != nil {
+	if err := t.Rotation.Failed(err, permanent); err != nil {
 		return err
 	}
 	if roundEnded, _ := t.Fresh(); roundEnded {
@@ -77,7 +69,7 @@ func (t *Tour) Failed(err error, permanent bool) error {
 // down may be the right one. But a former primary may be gone for good, and would then hide the writable server's
 // permanent error forever. So that error is returned after refusalPatience.
 func (t *Tour) unconfirmed() error {
-	transient := t.servers.Transient()
+	transient := t.Transient()
 	switch {
 	case t.refusal == nil || transient == nil:
 		t.refusedAt = time.Time{}

@@ -57,7 +57,7 @@ func Inspect(ctx context.Context, l mysqlconn.Login) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer c.logOut()
+	defer c.Close()
 	return c.Server(l.Address)
 }
 
@@ -83,7 +83,7 @@ var tooOld = regexp.MustCompile(`^(5\.[0-6]\.|10\.(\d|10)\..*MariaDB)`)
 // Server returns the server's state, or a *SourceError if its version is too old.
 func (c *Conn) Server(address string) (*Server, error) {
 	if v := strings.TrimPrefix(c.GetServerVersion(), "5.5.5-"); tooOld.MatchString(v) { // MariaDB 10 adds the prefix
-		if !c.mariaDB() {
+		if !c.MariaDB() {
 			v = "MySQL " + v
 		}
 		return nil, unsupportedServer(address, v+", which is too old")
@@ -96,9 +96,9 @@ func (c *Conn) Server(address string) (*Server, error) {
 	ctx := context.Background() // the connection already ends with the ctx of Dial
 	switch {
 	case !s.LogBin:
-	case c.mariaDB():
+	case c.MariaDB():
 		err = c.readMariaDBState(ctx, s)
-	case c.login().FilePositions:
+	case c.Login().FilePositions:
 		if err = c.readBinlogState(ctx, s); err == nil && s.GTIDMode != gtidModeOn {
 			s.useOffsets()
 		}
@@ -116,16 +116,16 @@ func (c *Conn) Server(address string) (*Server, error) {
 func (c *Conn) readSettings(address string) (*Server, error) {
 	mode, sets := "@@global.gtid_mode", "@@global.gtid_executed, @@global.gtid_purged"
 	logging := "@@global.binlog_row_metadata"
-	if c.mariaDB() {
+	if c.MariaDB() {
 		mode, sets = "'ON'", "'', ''"
-	} else if c.mysql57() {
+	} else if c.MySQL57() {
 		logging = "'NO_LOG'"
 	}
 
-	if err := c.base().Socket().SetDeadline(time.Now().Add(queryTimeout)); err != nil {
+	if err := c.Socket().SetDeadline(time.Now().Add(queryTimeout)); err != nil {
 		return nil, err
 	}
-	r, err := c.base().Execute("SELECT @@version, @@version_comment, " + c.identitySQL() + ", @@global.log_bin, " +
+	r, err := c.Execute("SELECT @@version, @@version_comment, " + c.identitySQL() + ", @@global.log_bin, " +
 		"@@global.binlog_format, @@global.binlog_row_image, " + mode + ", @@global.lower_case_table_names, " +
 		sets + ", " + mysqlsession.ReadOnlySQL)
 	if err != nil {
@@ -149,7 +149,7 @@ func (c *Conn) readSettings(address string) (*Server, error) {
 	s.ReadOnly = mysqlconn.Text(r, 10) != "0"
 	s.purgedGTIDs = s.Purged
 
-	r, err = c.base().Execute("SELECT " + logging)
+	r, err = c.Execute("SELECT " + logging)
 	if err != nil {
 		return nil, fmt.Errorf("reading the binlog settings of %s: %w", address, err)
 	}
@@ -159,12 +159,12 @@ func (c *Conn) readSettings(address string) (*Server, error) {
 
 // Executed returns the position of the end of the server's binlog. It waits at most timeout.
 func (c *Conn) Executed(ctx context.Context, timeout time.Duration) (*gtid.Set, error) {
-	if c.mariaDB() {
+	if c.MariaDB() {
 		set, _, err := c.mariaDBExecuted(ctx, timeout)
 		return set, err
 	}
 	set, err := c.executedGTIDs(ctx, timeout)
-	if err != nil || !c.login().FilePositions {
+	if err != nil || !c.Login().FilePositions {
 		return set, err
 	}
 	mode, err := c.Query(ctx, timeout, "SELECT @@global.gtid_mode")
@@ -215,7 +215,7 @@ func Distance(ctx context.Context, l mysqlconn.Login, file string, pos uint64) (
 	if err != nil {
 		return Kept{}, err
 	}
-	defer c.logOut()
+	defer c.Close()
 	return c.Kept(ctx, l, file, pos)
 }
 
@@ -242,7 +242,7 @@ func (c *Conn) Kept(ctx context.Context, l mysqlconn.Login, file string, pos uin
 
 	// The oldest file's number is only a sign of a purge. With MySQL GTIDs, gtid_purged decides.
 	k.Purged = binlogNumber(logs[0].name) > 1
-	if !c.mariaDB() && !l.FilePositions {
+	if !c.MariaDB() && !l.FilePositions {
 		purged, err := c.Query(ctx, queryTimeout, "SELECT @@global.gtid_purged <> ''")
 		if err != nil {
 			return k, fmt.Errorf("reading gtid_purged at %s: %w", l.At(), err)
@@ -250,7 +250,7 @@ func (c *Conn) Kept(ctx context.Context, l mysqlconn.Login, file string, pos uin
 		k.Purged = purged == "1"
 	}
 
-	retention, err := servercheck.ReadRetention(servercheck.On(c.base()))
+	retention, err := servercheck.ReadRetention(servercheck.On(c.Conn))
 	if err != nil {
 		return k, fmt.Errorf("the server at %s: %w", l.At(), err)
 	}
@@ -298,9 +298,9 @@ func (c *Conn) explainDenial(err error) error {
 	}
 	denied := &SourceError{
 		Reason: ReasonPrivilege, Retry: true,
-		Detail: fmt.Sprintf("user %q may not list the binlogs of the server at %s", c.login().User, c.login().At()),
+		Detail: fmt.Sprintf("user %q may not list the binlogs of the server at %s", c.Login().User, c.Login().At()),
 	}
-	return denied.advise(grantSteps("REPLICATION CLIENT", c.login().User))
+	return denied.advise(grantSteps("REPLICATION CLIENT", c.Login().User))
 }
 
 // fileAfter returns the name of the binlog that follows file, or "" if there is none. If the files cannot be listed,

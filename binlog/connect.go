@@ -106,7 +106,7 @@ func (r *Reader) connectTo(ctx context.Context, l mysqlconn.Login) error {
 		err = r.startDump(ctx, c, s)
 	}
 	if err != nil {
-		defer c.logOut()
+		defer c.Close()
 		return c.explainRemovedFiles(ctx, err)
 	}
 
@@ -165,7 +165,7 @@ func (r *Reader) connectTo(ctx context.Context, l mysqlconn.Login) error {
 // the policies allow. It returns the monitor for the dump, not yet started; a scanner has none.
 func (r *Reader) acceptServer(ctx context.Context, c *Conn) (*Server, *monitor, error) {
 	if r.isScanner { // the Reader that started the scan checks the server
-		s, err := c.Server(c.login().At())
+		s, err := c.Server(c.Login().At())
 		if err == nil {
 			err = r.chooseFlavor(ctx, c, s)
 		}
@@ -266,7 +266,7 @@ func (r *Reader) startDump(ctx context.Context, c *Conn, s *Server) error {
 		r.log.Info("source is another server now", "server_uuid", s.UUID.String(), "before", r.dump.server.UUID.String())
 	}
 	r.dump.server, r.dump.shown = s, s
-	if c.login().BinlogDir != "" {
+	if c.Login().BinlogDir != "" {
 		// What the archive supplies is not lost, so Source shows only the skipped transactions as purged.
 		shown := *s
 		shown.Purged = r.gtids.skipped.Clone()
@@ -294,18 +294,18 @@ func (r *Reader) prepareDump(c *Conn) error {
 
 // prepareDump sets the session variables of a dump in both spellings: servers before 8.0.26 know only the older one.
 func (c *Conn) prepareDump(heartbeat time.Duration, replicaUUID string) error {
-	if err := c.base().Socket().SetDeadline(time.Now().Add(mysqlconn.DefaultTimeout)); err != nil {
+	if err := c.Socket().SetDeadline(time.Now().Add(mysqlconn.DefaultTimeout)); err != nil {
 		return err
 	}
 	statement := fmt.Sprintf("SET @source_binlog_checksum='CRC32', @master_binlog_checksum='CRC32', "+
 		"@source_heartbeat_period=%[1]d, @master_heartbeat_period=%[1]d, net_write_timeout=%d",
 		heartbeat.Nanoseconds(), netWriteTimeout)
-	if c.mariaDB() {
+	if c.MariaDB() {
 		statement += ", @mariadb_slave_capability=4" // or GTID events arrive as BEGIN
 	} else if replicaUUID != "" {
 		statement += fmt.Sprintf(", @replica_uuid='%[1]s', @slave_uuid='%[1]s'", replicaUUID)
 	}
-	if _, err := c.base().Execute(statement); err != nil {
+	if _, err := c.Execute(statement); err != nil {
 		return fmt.Errorf("setting up the dump session: %w", err)
 	}
 	return nil

@@ -37,8 +37,8 @@ func (c *Conn) checkServer(s *Server, tables []catalog.TableName, primary bool) 
 		return nil, s.denied
 	}
 	o := checkOptions(tables, primary)
-	o.FilePositions = c.login().FilePositions
-	report, err := servercheck.Inspect(servercheck.On(c.base()), o)
+	o.FilePositions = c.Login().FilePositions
+	report, err := servercheck.Inspect(servercheck.On(c.Conn), o)
 	if err != nil {
 		return nil, fmt.Errorf("checking the server at %s: %w", s.Address, err)
 	}
@@ -136,7 +136,7 @@ type health struct {
 
 // inspect checks everything but the tables. It returns an error for a server that must not be read.
 func (h *health) inspect(c *Conn) (*Server, *servercheck.Report, error) {
-	s, err := c.Server(c.login().At())
+	s, err := c.Server(c.Login().At())
 	if err != nil {
 		return nil, nil, err
 	}
@@ -144,7 +144,7 @@ func (h *health) inspect(c *Conn) (*Server, *servercheck.Report, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	if err := report.CheckRetention(servercheck.On(c.base())); err != nil {
+	if err := report.CheckRetention(servercheck.On(c.Conn)); err != nil {
 		return nil, nil, fmt.Errorf("checking the server at %s: %w", s.Address, err)
 	}
 	err = h.reject(s, report.Findings, report.Replica() || report.Galera())
@@ -169,7 +169,7 @@ func (h *health) reject(s *Server, findings []servercheck.Finding, replica bool)
 func (h *health) inspectTables(c *Conn, s *Server, report *servercheck.Report) ([]servercheck.Finding, error) {
 	var findings []servercheck.Finding
 	for _, t := range h.reader.opts.Tables {
-		f, _, err := report.CheckTable(servercheck.On(c.base()), servercheck.Table(t))
+		f, _, err := report.CheckTable(servercheck.On(c.Conn), servercheck.Table(t))
 		if err != nil {
 			return nil, fmt.Errorf("looking for table %s at %s: %w", servercheck.Table(t), s.Address, err)
 		}
@@ -211,7 +211,7 @@ func (r *Reader) inspectTablesAtConnect(c *Conn, s *Server, report *servercheck.
 	}
 	a.before = a.after
 	// If a part of the binlog is unreadable, only the statements before that part count.
-	if err := a.scan(c.login(), r.gtids.seen); err != nil && !errors.As(err, new(*SourceError)) {
+	if err := a.scan(c.Login(), r.gtids.seen); err != nil && !errors.As(err, new(*SourceError)) {
 		return nil, fmt.Errorf("scanning the binlog for renames: %w", err)
 	}
 
@@ -295,6 +295,6 @@ func (h *health) inspectAt(ctx context.Context, l mysqlconn.Login) (*Server, *se
 	if err != nil {
 		return nil, nil, err
 	}
-	defer c.logOut()
+	defer c.Close()
 	return h.inspect(c)
 }

@@ -38,7 +38,7 @@ func LiesBetweenTransactions(ctx context.Context, o Options, file string, offset
 	if err != nil {
 		return false, err
 	}
-	defer c.logOut()
+	defer c.Close()
 	s, err := c.Server(o.Login.Address)
 	if err != nil {
 		return false, err
@@ -94,10 +94,10 @@ func SearchForRivals(t *testing.T, r *Reader) func() *servercheck.Finding {
 	if err != nil {
 		t.Fatal(err)
 	}
-	dump.Close() // the search needs only its login
+	dump.Socket().Close() // the search needs only its login
 	m, known := &monitor{opts: &r.opts, health: &r.health, dump: dump, ctx: t.Context()}, suspects{}
 	return func() *servercheck.Finding {
-		ours, report, err := m.health.inspectAt(m.ctx, m.dump.login())
+		ours, report, err := m.health.inspectAt(m.ctx, m.dump.Login())
 		if err != nil {
 			t.Fatal(err)
 		}

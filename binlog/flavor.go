@@ -39,9 +39,9 @@ const gtidModeOn = "ON"
 // positionKind returns the kind of a position that is taken on s now.
 func (c *Conn) positionKind(s *Server) gtid.Kind {
 	switch {
-	case c.mariaDB():
+	case c.MariaDB():
 		return gtid.KindMariaDB
-	case c.login().FilePositions && s.GTIDMode != gtidModeOn:
+	case c.Login().FilePositions && s.GTIDMode != gtidModeOn:
 		return gtid.KindFile
 	}
 	return gtid.KindMySQL

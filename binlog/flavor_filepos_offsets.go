@@ -52,7 +52,7 @@ func resumeOffset(position *gtid.Set) (gtid.GTID, bool) {
 
 // binlogEnd returns the coordinates up to which the binlog is written.
 func (c *Conn) binlogEnd() (file string, offset uint64, err error) {
-	rows, err := servercheck.On(c.base()).Either("SHOW BINARY LOG STATUS", "SHOW MASTER STATUS")
+	rows, err := servercheck.On(c.Conn).Either("SHOW BINARY LOG STATUS", "SHOW MASTER STATUS")
 	if err != nil {
 		return "", 0, fmt.Errorf("reading the binlog position: %w", err)
 	}

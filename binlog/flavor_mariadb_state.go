@@ -25,7 +25,7 @@ import (
 // the list at the head of its oldest binlog takes that place.
 func (c *Conn) readMariaDBState(ctx context.Context, s *Server) (err error) {
 	_, s.id = s.UUID.Domain()
-	if s.mariaDB, err = servercheck.InspectMariaDB(servercheck.On(c.base())); err != nil {
+	if s.mariaDB, err = servercheck.InspectMariaDB(servercheck.On(c.Conn)); err != nil {
 		return err
 	}
 	if s.Executed, s.Purged, err = c.mariaDBExecuted(ctx, queryTimeout); err != nil {
@@ -217,7 +217,7 @@ func (f *mariaDBFlavor) afterTornFile(ctx context.Context, c *Conn, s *Server) (
 // unloggedAfter returns the gap that a Reader would find at the first transaction after Options.Start. Only that
 // transaction shows that a replica has earlier ones from a backup. Other errors are left to the comparison.
 func (c *Conn) unloggedAfter(ctx context.Context, s *Server, o Options) *gtid.Set {
-	l, none := c.login(), new(gtid.Set)
+	l, none := c.Login(), new(gtid.Set)
 	l.BinlogDir = ""
 	search := scanOptions(l, o.Start)
 	search.Place = o.Place

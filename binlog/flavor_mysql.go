@@ -116,8 +116,8 @@ func (c *Conn) requestDump(serverID uint32, without *gtid.Set) error {
 	b = binary.LittleEndian.AppendUint64(b, 4)
 	set := without.Encode(nil)
 	b = binary.LittleEndian.AppendUint32(b, uint32(len(set)))
-	if err := c.base().Send(append(b, set...)); err != nil {
+	if err := c.Send(append(b, set...)); err != nil {
 		return fmt.Errorf("requesting the binlog: %w", err)
 	}
-	return c.base().Socket().SetDeadline(time.Time{}) // from here on the packet reader sets the deadlines
+	return c.Socket().SetDeadline(time.Time{}) // from here on the packet reader sets the deadlines
 }

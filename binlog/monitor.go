@@ -70,7 +70,7 @@ type monitor struct {
 func (m *monitor) start(ctx context.Context) {
 	m.ctx, m.cancel = context.WithCancelCause(ctx)
 	m.stateAt = time.Now()
-	m.addressWatch = mysqlconn.WatchAddress(m.ctx, m.dump.login(), m.instance, m.health.moveInterval)
+	m.addressWatch = mysqlconn.WatchAddress(m.ctx, m.dump.Login(), m.instance, m.health.moveInterval)
 	m.done.Go(m.run)
 	if len(m.opts.Addresses) > 1 {
 		m.done.Go(m.watchRivals)
@@ -93,7 +93,7 @@ func (m *monitor) stop() error {
 func (m *monitor) endDump(why error) {
 	m.withdrawCheck()
 	m.cancel(why)
-	m.dump.base().Socket().Close()
+	m.dump.Socket().Close()
 }
 
 // run checks the server until the monitor ends. It ticks every roleInterval, and runs all checks at every period'th
@@ -151,13 +151,13 @@ func (m *monitor) withConn(f func(*Conn) error) (err error) {
 		return err
 	}
 	if m.conn == nil {
-		if m.conn, err = redial(m.ctx, m.dump.login(), m.server); err != nil {
+		if m.conn, err = redial(m.ctx, m.dump.Login(), m.server); err != nil {
 			return err
 		}
 	}
 	m.usedAt = time.Now()
 	if err = f(m.conn); err != nil {
-		m.conn.logOut()
+		m.conn.Close()
 		m.conn = nil
 		m.withdrawCheck()
 	}
@@ -169,7 +169,7 @@ func (m *monitor) disconnectUnused() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.conn != nil && time.Since(m.usedAt) > maxCheckInterval {
-		m.conn.logOut()
+		m.conn.Close()
 		m.conn = nil
 	}
 }
@@ -227,7 +227,7 @@ func (m *monitor) switchIfBetter() {
 		if err != nil {
 			continue
 		}
-		moved := l.Address == m.dump.login().Address && m.addressWatch.Moved()
+		moved := l.Address == m.dump.Login().Address && m.addressWatch.Moved()
 		isOther := moved || !s.sameAs(m.server)
 		if isOther && rank(report) < rank(m.report) && m.couldContinueOn(s, read, needed) {
 			m.endDump(fmt.Errorf("%w at %s", errBetterServer, l.At()))

@@ -67,7 +67,7 @@ func (g *filterGate) check(c *Conn) error {
 	if err != nil {
 		return err
 	}
-	findings, err := g.report.RecheckFilters(servercheck.On(c.base()))
+	findings, err := g.report.RecheckFilters(servercheck.On(c.Conn))
 	if err != nil {
 		return err
 	}
@@ -157,7 +157,7 @@ func (r *Reader) checkAllSent() error {
 	return &SourceError{
 		Reason: ReasonUnsent, Missing: missing,
 		Detail: fmt.Sprintf("the server at %s has executed transactions that it does not send, although the dump has "+
-			"reached %s:%d: %s", r.dump.conn.login().At(), r.dump.file, r.dump.pos, missing),
+			"reached %s:%d: %s", r.dump.conn.Login().At(), r.dump.file, r.dump.pos, missing),
 		Steps: problem.Hint("point source.address at another server that has them, and restart"),
 	}
 }

@@ -67,7 +67,7 @@ func (m *monitor) findRival(known suspects, ours *Server, report *servercheck.Re
 		return nil
 	}
 	for _, l := range NewTour(m.opts.Login, m.opts.Addresses).Servers(m.ctx) {
-		if l.At() == m.dump.login().At() || !m.isRival(known, l, ours, report) {
+		if l.At() == m.dump.Login().At() || !m.isRival(known, l, ours, report) {
 			continue
 		}
 		f := &servercheck.Finding{
@@ -95,7 +95,7 @@ func (m *monitor) isRival(known suspects, l mysqlconn.Login, ours *Server, repor
 	if err != nil {
 		return false
 	}
-	defer c.logOut()
+	defer c.Close()
 	theirs, err := c.Server(l.At())
 	if err != nil || theirs.sameAs(ours) {
 		return false
@@ -141,7 +141,7 @@ func (m *monitor) searchByGTID(c *Conn, s *suspect, now *statePair) (err error) 
 	case s.missed == nil && s.searched != nil:
 		// Only the transactions since the last search can have new rows.
 		from := s.searched.theirs.Executed
-		s.missed, err = m.findRow(c.login(), now.theirs, from, gtid.Minus(lacking, from), anyOrigin)
+		s.missed, err = m.findRow(c.Login(), now.theirs, from, gtid.Minus(lacking, from), anyOrigin)
 		return err
 	}
 
@@ -161,7 +161,7 @@ func (m *monitor) searchByGTID(c *Conn, s *suspect, now *statePair) (err error) 
 		if err != nil {
 			return err
 		}
-		if s.missed, err = m.findRow(c.login(), now.theirs, from, gtid.Minus(lacking, from), anyOrigin); err != nil {
+		if s.missed, err = m.findRow(c.Login(), now.theirs, from, gtid.Minus(lacking, from), anyOrigin); err != nil {
 			return err
 		}
 		lacking = gtid.Intersect(lacking, from)
@@ -196,7 +196,7 @@ func (m *monitor) searchByOrigin(c *Conn, s *suspect, now *statePair, alone bool
 
 	arrived := false
 	if !alone {
-		err = m.search(m.dump.login(), now.ours, s.searched.ours.Executed, func(at scanPoint) bool {
+		err = m.search(m.dump.Login(), now.ours, s.searched.ours.Executed, func(at scanPoint) bool {
 			arrived = at.open && at.event.ServerID == uint32(id)
 			return arrived
 		})
@@ -204,7 +204,7 @@ func (m *monitor) searchByOrigin(c *Conn, s *suspect, now *statePair, alone bool
 	if arrived {
 		s.missed = nil
 	} else if err == nil && s.missed == nil {
-		s.missed, err = m.findRow(c.login(), now.theirs, from, written, uint32(id))
+		s.missed, err = m.findRow(c.Login(), now.theirs, from, written, uint32(id))
 	}
 	return err
 }

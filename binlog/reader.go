@@ -440,7 +440,7 @@ func (r *Reader) classifyRead(err error) error {
 	case errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF):
 		return fmt.Errorf("the server ended the stream: %w", err)
 	}
-	return classify(err, r.dump.conn.login().At(), r.opts.Login.User)
+	return classify(err, r.dump.conn.Login().At(), r.opts.Login.User)
 }
 
 // unreadableHalt returns the halt for bytes that failed on every attempt, which rules out damage in transit.
@@ -451,7 +451,7 @@ func (r *Reader) unreadableHalt(err error) *SourceError {
 			"check the file with mysqlbinlog --verify-binlog-checksum, and point source.address at a server with " +
 				"intact binlogs"),
 		Detail: fmt.Sprintf("the binlog of %s cannot be read at %s:%d, %d times in a row",
-			r.dump.conn.login().At(), r.dump.file, r.dump.pos, r.retry.corrupt),
+			r.dump.conn.Login().At(), r.dump.file, r.dump.pos, r.retry.corrupt),
 	}
 	var window *wire.WindowError
 	switch {
@@ -511,7 +511,7 @@ func (r *Reader) disconnect(err error) {
 	if err != nil {
 		mysqlconn.SessionBroke(r.opts.Login)
 	}
-	r.dump.conn.logOut()
+	r.dump.conn.Close()
 	r.closeArchived()
 
 	// The monitor ends a dump by closing its socket. Its reason then says more than the failed read does.

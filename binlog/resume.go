@@ -71,7 +71,7 @@ type positionChange struct {
 func (c *Conn) CanResume(ctx context.Context, s *Server, o Options) error {
 	// A MariaDB server can have transactions that are in none of its binlogs, such as those of a restored backup. A Reader
 	// would notice that gap only once it reads, so look for it now and count it as purged.
-	if o.Start.Kind() == gtid.KindMariaDB && c.mariaDB() {
+	if o.Start.Kind() == gtid.KindMariaDB && c.MariaDB() {
 		s.Purged.AddSet(c.unloggedAfter(ctx, s, o))
 	}
 
@@ -413,7 +413,7 @@ var ownerThread = regexp.MustCompile(`#\d+`)
 // committingGTIDs returns the transactions that have a GTID but are not yet in gtid_executed. The server already sends
 // these transactions to replicas, so the Reader may have read them.
 func (c *Conn) committingGTIDs(ctx context.Context) (*gtid.Set, error) {
-	if c.mariaDB() { // MariaDB already reports them as executed
+	if c.MariaDB() { // MariaDB already reports them as executed
 		return new(gtid.Set), nil
 	}
 

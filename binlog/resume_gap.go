@@ -166,7 +166,7 @@ func (c *Conn) explainRemovedFiles(ctx context.Context, err error) error {
 	return &SourceError{
 		Reason: ReasonPurged, Retry: true,
 		Detail: fmt.Sprintf("the server at %s lists binlogs before %s, but cannot open them",
-			c.login().At(), files[firstOnDisk].name),
+			c.Login().At(), files[firstOnDisk].name),
 		Steps: problem.Steps{
 			problem.Do("put the binlog files back"),
 			problem.Run(problem.Fix, "if they were deleted, or copied to source.binlog_dir, remove them from that server's "+

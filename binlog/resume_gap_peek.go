@@ -41,7 +41,7 @@ func (c *Conn) requestDumpAt(serverID uint32, file string, offset uint64) error 
 	var flags uint16
 	if serverID == shortDumpID {
 		flags = nonBlocking
-	} else if !c.mariaDB() { // on MariaDB, the same bit requests the text of each statement
+	} else if !c.MariaDB() { // on MariaDB, the same bit requests the text of each statement
 		flags = wideHeartbeats
 	}
 
@@ -51,11 +51,11 @@ func (c *Conn) requestDumpAt(serverID uint32, file string, offset uint64) error 
 	b = binary.LittleEndian.AppendUint32(b, uint32(offset))
 	b = binary.LittleEndian.AppendUint16(b, flags)
 	b = binary.LittleEndian.AppendUint32(b, serverID)
-	if err := c.base().Send(append(b, file...)); err != nil {
+	if err := c.Send(append(b, file...)); err != nil {
 		return fmt.Errorf("requesting the binlog: %w", err)
 	}
 	// Remove the deadline that prepareDump has set. The code that reads the stream has its own timeout.
-	return c.base().Socket().SetDeadline(time.Time{})
+	return c.Socket().SetDeadline(time.Time{})
 }
 
 // readShortDump opens a new connection to s, calls request to start a dump on it, and calls visit for each event. It
@@ -69,7 +69,7 @@ func readShortDump(
 	if err != nil {
 		return err
 	}
-	defer c.logOut()
+	defer c.Close()
 
 	// Request a heartbeat every second, and send no replica UUID.
 	if err := c.prepareDump(time.Second, ""); err != nil {
@@ -108,7 +108,7 @@ type binlogFileHeader struct {
 // readFileHeader reads the header of one of the server's binlog files. The result is meaningless after an error.
 func (c *Conn) readFileHeader(ctx context.Context, s *Server, file string) (b binlogFileHeader, err error) {
 	fromStart := func(c *Conn) error { return c.requestDumpAt(shortDumpID, file, wire.FileStart) }
-	err = readShortDump(ctx, c.login(), s, fromStart, func(ev *wire.Event) bool {
+	err = readShortDump(ctx, c.Login(), s, fromStart, func(ev *wire.Event) bool {
 		// The dump can send other events first. The format description overwrites their values, and ends the dump.
 		b.serverID, b.created = ev.ServerID, ev.Timestamp
 		if ev.Type != event.TypeFormatDescription {
@@ -121,7 +121,7 @@ func (c *Conn) readFileHeader(ctx context.Context, s *Server, file string) (b bi
 		return false
 	})
 
-	return b, classify(err, s.Address, c.login().User)
+	return b, classify(err, s.Address, c.Login().User)
 }
 
 // fileCreated returns when a binlog file was created, in seconds since 1970.
@@ -162,7 +162,7 @@ func (c *Conn) inspectOffset(
 ) (between bool, micros int64, err error) {
 	between = true // stays true if no event follows the offset
 	started := false
-	err = readShortDump(ctx, c.login(), s, func(c *Conn) error { return c.requestDumpAt(shortDumpID, file, at) },
+	err = readShortDump(ctx, c.Login(), s, func(c *Conn) error { return c.requestDumpAt(shortDumpID, file, at) },
 		func(ev *wire.Event) bool {
 			// Skip the header events. started is set once the format description has arrived. In an encrypted MariaDB binlog,
 			// one more header event follows it.
@@ -201,5 +201,5 @@ func (c *Conn) inspectOffset(
 	if started && errors.Is(err, wire.ErrCorrupt) {
 		return false, 0, nil // the offset is in the middle of an event
 	}
-	return between, micros, classify(err, s.Address, c.login().User)
+	return between, micros, classify(err, s.Address, c.Login().User)
 }

@@ -101,7 +101,7 @@ func (r *Reader) reusedGTIDs(ctx context.Context, c *Conn, s *Server, report *se
 	// Probe the sample itself. If the server cannot supply the sample's commit time, differs stays false and the search
 	// below still runs, because a later time on any other GTID also shows reuse.
 	own, others := possiblyReusedRanges(s, r.gtids.seen, last)
-	probe := commitTimeProbe{ctx: ctx, login: c.login(), server: s, gtids: own}
+	probe := commitTimeProbe{ctx: ctx, login: c.Login(), server: s, gtids: own}
 	differs := false
 	if s.Executed.Contains(last) && !purged {
 		micros, err := probe.commitTime(last.Number)
@@ -239,7 +239,7 @@ func (p *commitTimeProbe) commitTime(n int64) (int64, error) {
 	if err != nil {
 		return 0, err
 	}
-	defer c.logOut()
+	defer c.Close()
 
 	// A dump sends every transaction that is not in the given set, so this set requests only id and the padding.
 	padding := p.padding(id)

@@ -162,7 +162,7 @@ func (r *Reader) ownTransactionsAreIntact(ctx context.Context, c *Conn, s *Serve
 			return false
 		}
 
-		probe := commitTimeProbe{ctx: ctx, login: c.login(), server: s, gtids: gtids, onlyInRange: true}
+		probe := commitTimeProbe{ctx: ctx, login: c.Login(), server: s, gtids: gtids, onlyInRange: true}
 		micros, err := probe.commitTime(gtids.Last)
 		timeUnknown := err != nil || micros == 0
 		committedAfterSample := micros >= sample.Micros && last != sample.Last

@@ -118,7 +118,7 @@ func (r *Reader) reusedSincePositionTime(
 	// Search the server's own GTIDs that are in the position and still in its binlog. The probe reads commit times from
 	// the binlog, and first is 0 if none is later than the recorded time.
 	for _, gtids := range s.newestOwnRanges(t.Position, gtid.Minus(s.Executed, s.Purged)) {
-		probe := commitTimeProbe{ctx: ctx, login: c.login(), server: s, gtids: gtids, onlyInRange: true}
+		probe := commitTimeProbe{ctx: ctx, login: c.Login(), server: s, gtids: gtids, onlyInRange: true}
 		first, err := probe.firstCommittedAfter(t.Micros)
 		if err != nil {
 			return reused, err

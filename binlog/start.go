@@ -126,7 +126,7 @@ func (f *startFinder) tryServer(ctx context.Context, choice *startChoice) (*gtid
 	if err != nil {
 		return nil, err
 	}
-	defer c.logOut()
+	defer c.Close()
 	s, err := c.Server(f.login.At())
 	if err != nil {
 		return nil, err
@@ -135,7 +135,7 @@ func (f *startFinder) tryServer(ctx context.Context, choice *startChoice) (*gtid
 	// StartOptions.Early tolerates two halts. One is a MariaDB account that may not list the binlogs: gtid_binlog_state
 	// needs no privilege, so s.Executed is known anyway. The other is the wrong binlog_format.
 	early := f.opts.Early && f.opts.Start == "latest"
-	unlisted := early && c.mariaDB() && s.denied != nil && s.denied.Reason == ReasonPrivilege
+	unlisted := early && c.MariaDB() && s.denied != nil && s.denied.Reason == ReasonPrivilege
 	if unlisted {
 		s.denied = nil
 	}
@@ -251,7 +251,7 @@ func (c *Conn) CanStart(ctx context.Context, s *Server, position *gtid.Set) erro
 	if gap.IsEmpty() {
 		return nil
 	}
-	if c.login().BinlogDir == "" {
+	if c.Login().BinlogDir == "" {
 		halt := &SourceError{
 			Reason: ReasonPurged, Retry: true,
 			Detail: fmt.Sprintf("the server at %s has purged transactions that source.start does not include: %s", s.Address,

@@ -80,7 +80,7 @@ func (c *Conn) anonymousBeside(ctx context.Context, s *Server, position *gtid.Se
 	others := s.Executed.Clone()
 	others.Remove(last)
 	files := 0
-	err = readShortDump(ctx, c.login(), s, func(c *Conn) error { return c.requestDump(shortDumpID, others) },
+	err = readShortDump(ctx, c.Login(), s, func(c *Conn) error { return c.requestDump(shortDumpID, others) },
 		func(ev *wire.Event) bool {
 			if ev.Type == event.TypeFormatDescription {
 				files++
@@ -90,7 +90,7 @@ func (c *Conn) anonymousBeside(ctx context.Context, s *Server, position *gtid.Se
 	if refused, ok := errors.AsType[*wire.ServerError](err); ok && refused.Code == codeSourceFatal {
 		return refused.Says(textAnonymous), nil
 	}
-	return false, classify(err, s.Address, c.login().User)
+	return false, classify(err, s.Address, c.Login().User)
 }
 
 // noteGTIDsOff remembers if the server checks have found GTIDs off on the server that was read last. Once the files of

@@ -28,7 +28,7 @@ type restoredBackup struct {
 // restoredBackup finds out whether s was restored from a backup, and how recent the backup can be. It also returns the
 // zero value if the backup is seen to precede all files, or if the files cannot be read.
 func (c *Conn) restoredBackup(ctx context.Context, s *Server) (b restoredBackup, _ error) {
-	mayHaveBackup := !s.Purged.IsEmpty() || c.mariaDB()
+	mayHaveBackup := !s.Purged.IsEmpty() || c.MariaDB()
 	if c.positionKind(s) == gtid.KindFile || !mayHaveBackup {
 		return b, nil
 	}
@@ -59,7 +59,7 @@ func (c *Conn) restoredBackup(ctx context.Context, s *Server) (b restoredBackup,
 			return restoredBackup{}, err
 		}
 		restoredBy = c.restoredBy(ctx, created)
-		if restoredBy <= int64(created) && c.login().BinlogDir == "" {
+		if restoredBy <= int64(created) && c.Login().BinlogDir == "" {
 			return restoredBackup{}, nil
 		}
 		from.AddSet(c.oldestHead(ctx, s))

@@ -182,7 +182,7 @@ func (f *startFinder) warnOfOldBranches(c *Conn, branches []event.XABranch) {
 	}
 	f.opts.Logger.Warn("XA branches from before the first position are still prepared, so their rows cannot be read",
 		"branches", strings.Join(names, " "), "count", len(branches), "if_one_commits", effect,
-		"hint", "list them with "+recoverSQL(c.mariaDB())+", and publish the rows of those that commit by hand")
+		"hint", "list them with "+recoverSQL(c.MariaDB())+", and publish the rows of those that commit by hand")
 }
 
 const codeXARecover = 1401 // ER_XAER_RMERR, which XA RECOVER returns for a missing privilege, followed by 1227
@@ -197,7 +197,7 @@ func recoverSQL(mariaDB bool) string {
 
 // preparedBranches lists the XA branches that are prepared on the server.
 func preparedBranches(ctx context.Context, c *Conn) ([]event.XABranch, error) {
-	rows, err := c.Rows(ctx, queryTimeout, recoverSQL(c.mariaDB()))
+	rows, err := c.Rows(ctx, queryTimeout, recoverSQL(c.MariaDB()))
 	if mysqlconn.HasCode(err, codeXARecover, codeNoPrivilege) {
 		return nil, errNoXARecover
 	}
@@ -206,7 +206,7 @@ func preparedBranches(ctx context.Context, c *Conn) ([]event.XABranch, error) {
 	}
 	branches := make([]event.XABranch, 0, len(rows))
 	for _, row := range rows {
-		if last := len(row) - 1; c.mariaDB() {
+		if last := len(row) - 1; c.MariaDB() {
 			row[last] = hex.EncodeToString([]byte(row[last]))
 		}
 		b, err := parseRecovered(row)
@@ -290,7 +290,7 @@ func (f *startFinder) awaitVisible(ctx context.Context, c *Conn, s *Server) erro
 		}
 
 		var visible bool
-		if c.mariaDB() {
+		if c.MariaDB() {
 			// MariaDB reports the file and the offset up to which its binlog is committed.
 			committedFile, committedOffset := status["binlog_snapshot_file"], status["binlog_snapshot_position"]
 			visible = committedFile > binlogNumber(file)

@@ -127,7 +127,7 @@ func (c *Conn) scanFrom(ctx context.Context, s *Server, file string, done func(s
 
 // scanAfter is scanFrom for a position.
 func (c *Conn) scanAfter(ctx context.Context, s *Server, from *gtid.Set, done func(scanPoint) bool) (*gtid.Set, error) {
-	r, err := newScanner(scanOptions(c.login(), from), scanTargets{})
+	r, err := newScanner(scanOptions(c.Login(), from), scanTargets{})
 	if err != nil {
 		return nil, err
 	}

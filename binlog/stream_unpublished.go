@@ -47,8 +47,8 @@ func (s *tableSet) add(t catalog.TableName) {
 // lookUpTable runs query on a new connection to the server being read.
 func (r *Reader) lookUpTable(table catalog.TableName, query func(*Conn) (bool, error)) (yes bool, err error) {
 	r.opts.BeforeWait()
-	err = mysqlconn.With(r.ctx, r.dump.conn.login(), func(c *mysqlconn.Conn) (err error) {
-		yes, err = query((*Conn)(c))
+	err = mysqlconn.With(r.ctx, r.dump.conn.Login(), func(c *mysqlconn.Conn) (err error) {
+		yes, err = query(&Conn{c})
 		return err
 	})
 	if err != nil {
@@ -113,7 +113,7 @@ func (v caseVariant) exact() catalog.TableName {
 // watchedExists reports whether there is evidence of a watched table with that name or pattern.
 func (r *Reader) watchedExists(c *Conn, name catalog.TableName) (bool, error) {
 	if name.IsPattern() {
-		tables, err := c.MatchingTables(r.ctx, lookupTimeout, name, matchCase)
+		tables, err := catalog.MatchingTables(r.ctx, c.Conn, lookupTimeout, name, matchCase)
 		return len(tables) > 0, err
 	}
 	open := "SELECT 1 FROM " + sqlname.Quote(name.Schema) + "." + sqlname.Quote(name.Name) + " LIMIT 0"

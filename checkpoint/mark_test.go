@@ -26,7 +26,7 @@ func TestMarkIsThePositionAfterAllThatWasAnnounced(t *testing.T) {
 	tr.Published(begun, 2)
 	tr.Close(begun)
 	open(tr, 13, 1)
-	if a := tr.AckedThrough(m); a.Transactions != 2 || a.Records != 3 || a.InFlight != 2 {
+	if a := tr.AckedThrough(m); a.Transactions != 2 || tr.Position().Records != 3 || tr.InFlight() != 2 {
 		t.Errorf("through the mark: %+v", a)
 	}
 	wantSet(t, tr.Position(), setOf(run(serverA, 1, 11)))

@@ -124,16 +124,10 @@ func (e *entry) empty() bool { return e.closed && !e.hasRecords && e.lost == nil
 
 const minRing = 64
 
-// Advance describes how far a call has moved the position, and what is still in flight.
+// Advance describes how far a call has moved the position.
 type Advance struct {
 	// Transactions counts the entries that left the ring. Merged transactions count as one.
 	Transactions int
-	// LastSeq is the sequence number of the last of them, if Transactions > 0.
-	LastSeq uint64
-	// InFlight is the number of transactions left in the ring.
-	InFlight int
-	// Records is the number of records left outstanding.
-	Records int
 }
 
 // Position is the Tracker's state at one moment.
@@ -458,14 +452,11 @@ func (t *Tracker) advanceLocked() Advance {
 		}
 
 		a.Transactions++
-		a.LastSeq = t.firstSeq
 		*e = entry{}
 		t.head = (t.head + 1) & (len(t.ring) - 1)
 		t.firstSeq++
 		t.count--
 	}
-
-	a.InFlight, a.Records = t.count, t.records
 	return a
 }
 

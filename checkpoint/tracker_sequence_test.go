@@ -194,7 +194,7 @@ func TestSequenceNumbersDoNotDependOnTheGeneration(t *testing.T) {
 				t.Errorf("%q: with %d and %d in flight, Lookup(%d) reports %t", words, first, second, seq, found)
 			}
 		}
-		if got := s.Acked([]uint64{second, first}); got != (checkpoint.Advance{Transactions: 2, LastSeq: second}) {
+		if got := s.Acked([]uint64{second, first}); got != (checkpoint.Advance{Transactions: 2}) {
 			t.Errorf("%q: the acknowledgement of %d and %d returns %+v", words, first, second, got)
 		}
 	}

@@ -53,7 +53,8 @@ func TestTrackerAdvancesOnlyOverTheAcknowledgedPrefix(t *testing.T) {
 	t.Parallel()
 	tr := checkpoint.NewTracker(setOf(run(serverA, 1, 9)))
 	first, second, third := open(tr, 10, 2), open(tr, 11, 1), open(tr, 12, 1)
-	if a := tr.Acked([]uint64{third, second, first}); a.Transactions != 0 || a.InFlight != 3 || a.Records != 1 {
+	if a := tr.Acked([]uint64{third, second, first}); a.Transactions != 0 || tr.InFlight() != 3 ||
+		tr.Position().Records != 1 {
 		t.Errorf("with one record of the first missing: %+v", a)
 	}
 	p := tr.Position()
@@ -61,7 +62,7 @@ func TestTrackerAdvancesOnlyOverTheAcknowledgedPrefix(t *testing.T) {
 	if p.Done || p.Generation != 0 || p.OldestCommitMicros != 10 {
 		t.Errorf("before any advance: %+v", p)
 	}
-	if a := tr.Acked([]uint64{first}); a.Transactions != 3 || a.LastSeq != third || a.InFlight != 0 {
+	if a := tr.Acked([]uint64{first}); a.Transactions != 3 || tr.InFlight() != 0 {
 		t.Errorf("with all acknowledged: %+v", a)
 	}
 	p = tr.Position()
@@ -105,7 +106,7 @@ func TestTrackerMergesTransactionsWithoutRecords(t *testing.T) {
 	if next := tr.Begin(tx(1002)); next != blocking+2 {
 		t.Errorf("the transaction after them has number %d, want %d", next, blocking+2)
 	}
-	if a := tr.Acked([]uint64{blocking}); a.Transactions != 2 || a.LastSeq != blocking+1 {
+	if a := tr.Acked([]uint64{blocking}); a.Transactions != 2 || tr.InFlight() != 1 {
 		t.Errorf("after the blocking one: %+v", a)
 	}
 	p = tr.Position()

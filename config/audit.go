@@ -5,11 +5,8 @@ import (
 	"time"
 )
 
-// The values of audit.on_missing.
-const (
-	OnMissingAlert  = "alert"
-	OnMissingRepair = "repair"
-)
+// OnMissingRepair is the value of audit.on_missing with which the audit publishes the missing rows.
+const OnMissingRepair = "repair"
 
 // Audit makes the active relay read new rows back from Kafka.
 type Audit struct {

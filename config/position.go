@@ -7,11 +7,8 @@ import (
 	"outbox-relay/internal/support/timearg"
 )
 
-// Values of Source.Position.
-const (
-	PositionGTID = "gtid"
-	PositionFile = "file"
-)
+// PositionFile is the value of Source.Position that selects binlog files and offsets instead of GTIDs.
+const PositionFile = "file"
 
 // start checks the value of source.start.
 func (c *collector) start(path, start string) {

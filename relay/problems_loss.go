@@ -49,13 +49,11 @@ type PossibleLoss struct {
 
 // Problem returns the loss as an entry for Status.Problems.
 func (p PossibleLoss) Problem() problem.Problem {
-	found := stored.OfLoss(p.Loss, p.commands())
+	found := stored.OfLoss(p.Loss, stored.Commands{
+		Rewind: p.Repeat, Find: p.Verify, Publish: p.Repair, Dismiss: p.Dismiss,
+	})
 	found.What = p.Message
 	return found
-}
-
-func (p PossibleLoss) commands() stored.Commands {
-	return stored.Commands{Rewind: p.Repeat, Find: p.Verify, Publish: p.Repair, Dismiss: p.Dismiss}
 }
 
 // DescribeLoss returns l with its message and its commands. complete, if not nil, adds flags such as --config to each

@@ -79,7 +79,7 @@ func (r *Reader) connect(ctx context.Context) error {
 }
 
 func (r *Reader) checkServer(ctx context.Context, c *mysqlconn.Conn) (*binlog.Server, error) {
-	source := (*binlog.Conn)(c)
+	source := &binlog.Conn{Conn: c}
 	s, err := source.Server(r.login.At())
 	if err != nil {
 		return nil, err

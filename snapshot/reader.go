@@ -201,7 +201,7 @@ func (r *Reader) next(ctx context.Context) (*Step, error) {
 		return &r.step, nil
 	}
 	// The transactions of a server that was asked before may be missing on this one: they are executed where they were read.
-	executed, err := (*binlog.Conn)(r.conn).Executed(ctx, askTimeout)
+	executed, err := (&binlog.Conn{Conn: r.conn}).Executed(ctx, askTimeout)
 	if err != nil {
 		return nil, err
 	}

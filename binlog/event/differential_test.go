@@ -39,7 +39,7 @@ func compareAll(t *testing.T, events []ev) {
 			compareGTID(t, e, o.GTIDEvent)
 		case *replication.QueryEvent:
 			q, err := event.ParseQuery(e.body)
-			if err != nil || q.ThreadID != o.SlaveProxyID || q.ExecutionTime != o.ExecutionTime || q.ErrorCode != o.ErrorCode || string(q.Schema) != string(o.Schema) ||
+			if err != nil || q.ErrorCode != o.ErrorCode || string(q.Schema) != string(o.Schema) ||
 				string(q.StatusVars) != string(o.StatusVars) || string(q.Text) != string(o.Query) {
 				t.Errorf("QUERY %+v, %v, want %+v", q, err, o)
 			}
@@ -73,8 +73,8 @@ func compareGTID(t *testing.T, e ev, o replication.GTIDEvent) {
 		t.Fatal(err)
 	}
 	// go-mysql reads numbers from 2^55 on as 0.
-	if g.GTID.UUID != [16]byte(o.SID) || g.GTID.Number != o.GNO && g.GTID.Number < 1<<55 || g.GTID.Tag != fmt.Sprint(o.Tag) || g.LastCommitted != o.LastCommitted ||
-		g.SequenceNumber != o.SequenceNumber || g.ImmediateCommit != o.ImmediateCommitTimestamp || g.TransactionLength != o.TransactionLength || g.ServerVersion != o.ImmediateServerVersion {
+	if g.GTID.UUID != [16]byte(o.SID) || g.GTID.Number != o.GNO && g.GTID.Number < 1<<55 || g.GTID.Tag != fmt.Sprint(o.Tag) ||
+		g.ImmediateCommit != o.ImmediateCommitTimestamp || g.TransactionLength != o.TransactionLength || g.ServerVersion != o.ImmediateServerVersion {
 		t.Errorf("GTID %+v, want %+v", g, o)
 	}
 	if original := o.OriginalCommitTimestamp; original != 0 && original != g.OriginalCommit {

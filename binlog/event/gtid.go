@@ -14,8 +14,6 @@ type GTID struct {
 	Anonymous         bool // ANONYMOUS_GTID: GTID is the zero value
 	GTID              gtid.GTID
 
-	LastCommitted, SequenceNumber int64 // logical clock of the file; 0 when absent
-
 	// The commit times on this server and on the original server, in microseconds since 1970. They are equal if the event
 	// has only one. Both are 0 before MySQL 8.0.1.
 	ImmediateCommit, OriginalCommit uint64
@@ -98,8 +96,6 @@ func (g *GTID) parse(t Type, b []byte) error {
 	if len(b) < commitAt {
 		return malformed(t, "cut off at %d bytes", len(b))
 	}
-	g.LastCommitted = int64(binary.LittleEndian.Uint64(b[26:]))
-	g.SequenceNumber = int64(binary.LittleEndian.Uint64(b[34:]))
 	c := cursor{b: b[commitAt:]}
 	if len(c.b) > 0 {
 		g.ImmediateCommit = c.u56()
@@ -209,10 +205,6 @@ func (g *GTID) readTagged(c *cursor, id uint64, tags *Tags) {
 			return
 		}
 		g.GTID.Tag = tags.intern(tag)
-	case taggedLastCommitted:
-		g.LastCommitted = c.signedVarint()
-	case taggedSequenceNumber:
-		g.SequenceNumber = c.signedVarint()
 	case taggedImmediateCommit:
 		g.ImmediateCommit = c.varint()
 	case taggedOriginalCommit:
@@ -223,7 +215,7 @@ func (g *GTID) readTagged(c *cursor, id uint64, tags *Tags) {
 		g.ServerVersion = uint32(c.varint())
 	case taggedOriginalVersion:
 		g.OriginalVersion = uint32(c.varint())
-	case taggedTicket:
+	case taggedLastCommitted, taggedSequenceNumber, taggedTicket: // the relay has no use for these
 		c.varint()
 	}
 }

@@ -18,7 +18,7 @@ func TestParseGTID(t *testing.T) {
 	t.Parallel()
 	base := uuidBytes + "0500000000000000"
 	clock := "02 0300000000000000 0400000000000000"
-	full := event.GTID{GTID: gtid.GTID{UUID: testUUID, Number: 5}, LastCommitted: 3, SequenceNumber: 4}
+	full := event.GTID{GTID: gtid.GTID{UUID: testUUID, Number: 5}}
 	with := func(g event.GTID, f func(*event.GTID)) event.GTID { f(&g); return g }
 	for _, c := range []struct {
 		name, body string
@@ -35,7 +35,7 @@ func TestParseGTID(t *testing.T) {
 				g.MayHaveStatements = true
 				g.ImmediateCommit, g.OriginalCommit, g.TransactionLength, g.ServerVersion, g.OriginalVersion = 2, 1, 9, 92868, 80097
 			})},
-		{"anonymous", "00" + strings.Repeat("00", 24) + clock, event.TypeAnonymousGTID, event.GTID{Anonymous: true, LastCommitted: 3, SequenceNumber: 4}},
+		{"anonymous", "00" + strings.Repeat("00", 24) + clock, event.TypeAnonymousGTID, event.GTID{Anonymous: true}},
 	} {
 		got, err := event.ParseGTID(c.typ, unhex(t, c.body), nil)
 		if err != nil || got != c.want {
@@ -118,7 +118,7 @@ func TestParseTaggedGTID(t *testing.T) {
 	all := (&message{}).uint(0).uint(1).uint(1).uuid(testUUID).uint(2).int(1 << 55).uint(3).text("zz").
 		uint(4).int(1 << 40).uint(5).int(-7).uint(6).uint(1764453000123456).uint(7).uint(1<<64 - 1).
 		uint(8).uint(128).uint(9).uint(90704).uint(10).uint(80400).uint(11).uint(1 << 62)
-	want := event.GTID{MayHaveStatements: true, GTID: gtid.GTID{UUID: testUUID, Tag: "zz", Number: 1 << 55}, LastCommitted: 1 << 40, SequenceNumber: -7,
+	want := event.GTID{MayHaveStatements: true, GTID: gtid.GTID{UUID: testUUID, Tag: "zz", Number: 1 << 55},
 		ImmediateCommit: 1764453000123456, OriginalCommit: 1<<64 - 1, TransactionLength: 128, ServerVersion: 90704, OriginalVersion: 80400}
 	got, err := event.ParseGTID(event.TypeGTIDTagged, all.body(1, 0, 0), tags)
 	if err != nil || got != want {

@@ -7,12 +7,10 @@ import (
 
 // Query is a statement in text form. Its slices alias the body.
 type Query struct {
-	ThreadID      uint32
-	ExecutionTime uint32 // seconds
-	ErrorCode     uint16
-	Schema        []byte // the connection's current database, empty without one
-	StatusVars    []byte // see UpdatedSchemas
-	Text          []byte
+	ErrorCode  uint16
+	Schema     []byte // the connection's current database, empty without one
+	StatusVars []byte // see UpdatedSchemas
+	Text       []byte
 }
 
 // ParseQuery reads a QUERY:
@@ -20,8 +18,9 @@ type Query struct {
 //	0 u32 thread · 4 u32 execution time · 8 u8 length of the database name · 9 u16 error ·
 //	11 u16 length of the status block · 13 status block · database name · 0 · text to the end
 func ParseQuery(b []byte) (Query, error) {
+	var q Query
 	c := cursor{b: b}
-	q := Query{ThreadID: c.u32(), ExecutionTime: c.u32()}
+	c.u64() // the thread and the execution time
 	schemaLen := uint64(c.u8())
 	q.ErrorCode = c.u16()
 	q.StatusVars = c.bytes(uint64(c.u16()))

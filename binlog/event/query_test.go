@@ -12,7 +12,7 @@ import (
 func TestParseQuery(t *testing.T) {
 	t.Parallel()
 	q, err := event.ParseQuery(unhex(t, "08000000 02000000 02 0100 0500 00aabbccdd 6731 00 424547494e"))
-	if err != nil || q.ThreadID != 8 || q.ExecutionTime != 2 || q.ErrorCode != 1 || string(q.Schema) != "g1" || len(q.StatusVars) != 5 || string(q.Text) != "BEGIN" {
+	if err != nil || q.ErrorCode != 1 || string(q.Schema) != "g1" || len(q.StatusVars) != 5 || string(q.Text) != "BEGIN" {
 		t.Errorf("got %+v, %v", q, err)
 	}
 	for _, b := range []string{"", "08000000 02000000 02 0100 0500 00aabbccdd 6731", "08000000 02000000 ff 0100 0000 6731 00", "08000000 02000000 00 0100 ffff 6731 00"} {

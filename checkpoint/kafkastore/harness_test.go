@@ -44,7 +44,7 @@ func numbered(name string, n uint64) *checkpoint.Checkpoint {
 
 func value(t *testing.T, name string, n uint64) []byte {
 	t.Helper()
-	v, err := kafkastore.Value(numbered(name, n))
+	v, err := checkpoint.Marshal(numbered(name, n))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -241,7 +241,7 @@ func (s *Store) Save(ctx context.Context, c *checkpoint.Checkpoint) error {
 		detail := fmt.Sprintf("it belongs to relay %q, but the store belongs to %q", c.Name, s.o.Name)
 		return &checkpoint.Error{Op: op, Path: s.o.path(), Err: checkpoint.ErrInvalid, Detail: detail}
 	}
-	value, err := Value(c)
+	value, err := checkpoint.Marshal(c)
 	if err != nil {
 		return failed(ctx, op, &s.o, err)
 	}

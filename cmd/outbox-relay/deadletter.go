@@ -368,7 +368,7 @@ func (a *cli) markRedriven(ctx context.Context, cfg *config.Config, q *redrive.Q
 			"but that does not prove that they were published, because another tool moved it, "+
 			"or Kafka has removed dead letters; look for each row's record in its topic, insert the missing rows again, "+
 			"then delete the failed rows\n",
-			quote.Counted(marked.Unconfirmed, "row stays", "rows stay"), quote.Terminal(setup.RedriveGroup(cfg)))
+			quote.Counted(marked.Unconfirmed, "row stays", "rows stay"), quote.Terminal(deadletter.Group(cfg.Name)))
 	}
 	return int64(marked.Rows)
 }

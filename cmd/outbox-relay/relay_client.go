@@ -73,7 +73,7 @@ func (c relayClient) Dismiss(ctx context.Context, id string) error {
 }
 
 // beginRepair holds a request to /repair open until end sends the result. Only the relay's log depends on the request,
-// so a failure is ignored: the relay may have stopped, or be too old to have the route.
+// so a failure is ignored: the relay may have stopped.
 func (c relayClient) beginRepair(id string) (end func(report.Repair)) {
 	const longestRepair = 24 * time.Hour
 

@@ -8,7 +8,6 @@ import (
 	"sync"
 	"time"
 
-	"outbox-relay/binlog"
 	"outbox-relay/config"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/mysql/catalog"
@@ -85,7 +84,7 @@ func watchedOnServers(ctx context.Context, cfg *config.Config) (servers []server
 			foldCase := rows[0][1] != "0"
 			for _, rule := range cfg.Tables {
 				pattern := catalog.TableName{Schema: rule.Table.Schema, Name: rule.Table.Table}
-				names, err := (*binlog.Conn)(c).MatchingTables(ctx, setup.ReadTimeout, pattern, foldCase)
+				names, err := catalog.MatchingTables(ctx, c, setup.ReadTimeout, pattern, foldCase)
 				if err != nil {
 					return err
 				}

@@ -15,7 +15,6 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/kafka/conn"
-	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/wiring"
 	"outbox-relay/relay/kafka"
@@ -183,7 +182,7 @@ func (p *prober) storesOnSource() bool {
 }
 
 func (p *prober) logInToSource(ctx context.Context) error {
-	err := setup.OnSource(ctx, p.cfg, func(*binlog.Conn, mysqlconn.Login) error { return nil })
+	err := setup.OnSource(ctx, p.cfg, func(*binlog.Conn) error { return nil })
 	if err == nil {
 		return nil
 	}

@@ -26,19 +26,19 @@ func (f headroomFinder) find(ctx context.Context, server mysqlconn.Login, at bin
 
 	var kept binlog.Kept
 	var retentions []servercheck.Retention
-	err := setup.OnSource(ctx, f.cfg, func(c *binlog.Conn, l mysqlconn.Login) error {
-		if retention, err := servercheck.ReadRetention(servercheck.On((*mysqlconn.Conn)(c))); err == nil {
+	err := setup.OnSource(ctx, f.cfg, func(c *binlog.Conn) error {
+		if retention, err := servercheck.ReadRetention(servercheck.On(c.Conn)); err == nil {
 			retentions = append(retentions, retention)
 		}
 
-		s, err := c.Server(l.Address)
+		s, err := c.Server(c.Login().Address)
 		if err != nil {
 			return err
 		}
 		if s.UUID != at.Server {
 			return errOtherServer
 		}
-		kept, err = c.Kept(ctx, l, at.File, at.Position)
+		kept, err = c.Kept(ctx, c.Login(), at.File, at.Position)
 		return err
 	})
 	if err != nil && len(retentions) > 0 {

@@ -49,7 +49,7 @@ func (w *purgeWatch) unarchived(
 		return nil, err
 	}
 	defer c.Close()
-	err = (*binlog.Conn)(c).CanResume(ctx, s, binlog.Options{Start: from})
+	err = (&binlog.Conn{Conn: c}).CanResume(ctx, s, binlog.Options{Start: from})
 	if err == nil || ctx.Err() != nil {
 		w.lastIntact.Store(needed)
 	} else if hole, ok := errors.AsType[*binlog.SourceError](err); ok && hole.Missing != nil {

@@ -43,7 +43,7 @@ func (t *Transactional) Due() <-chan struct{} { return t.publisher.Due() }
 
 // Cut implements [relay.Transactional].
 func (t *Transactional) Cut(c *checkpoint.Checkpoint) error {
-	value, err := kafkastore.Value(c)
+	value, err := checkpoint.Marshal(c)
 	if err != nil {
 		return err
 	}

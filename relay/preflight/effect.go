@@ -7,6 +7,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/kafka/conn"
+	"outbox-relay/internal/kafka/kerberos"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/servercheck"
 )
@@ -58,7 +59,7 @@ func storeEffect(err error) Effect {
 // brokerEffect classifies a failed connection. A wrong address looks like a broker that is down.
 func brokerEffect(err error) Effect {
 	switch conn.Cause(err) {
-	case "refused", "timeout", "dns", "closed", "other", conn.CauseUnreachable, conn.CauseBusy, conn.CauseKDC:
+	case "refused", "timeout", "dns", "closed", "other", conn.CauseUnreachable, conn.CauseBusy, kerberos.CauseKDC:
 		return Outage
 	}
 	return Blocks

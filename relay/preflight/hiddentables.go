@@ -5,7 +5,6 @@ import (
 	"strings"
 
 	"outbox-relay/internal/mysql/catalog"
-	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/servercheck"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/checks"
@@ -45,13 +44,13 @@ func (q *source) hiddenPattern(id checks.ID, name router.TableName, visible int)
 
 // polledPatterns is hiddenPattern for each pattern in poll mode. Other checks report a server that does not respond.
 func (q *source) polledPatterns(ctx context.Context) {
-	q.query = servercheck.On((*mysqlconn.Conn)(q.conn))
+	q.query = servercheck.On(q.conn.Conn)
 	for _, t := range q.plan.watched() {
 		name := router.TableName(t)
 		if !name.IsPattern() {
 			continue
 		}
-		found, err := q.conn.MatchingTables(ctx, statementTimeout, catalog.TableName(t), true)
+		found, err := catalog.MatchingTables(ctx, q.conn.Conn, statementTimeout, catalog.TableName(t), true)
 		if err == nil && q.report == nil {
 			q.report, err = servercheck.Inspect(q.query, servercheck.Options{})
 		}

@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"outbox-relay/internal/mysql/catalog"
-	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/servercheck"
 	"outbox-relay/router"
 )
@@ -17,7 +16,7 @@ func (q *source) findOmittable(ctx context.Context, t *catalog.Table, binding *r
 	}
 
 	// After an error, rowImage still warns.
-	columns, _ := catalog.Omittable(ctx, (*mysqlconn.Conn)(q.conn), statementTimeout, t, q.server.RowImage)
+	columns, _ := catalog.Omittable(ctx, q.conn.Conn, statementTimeout, t, q.server.RowImage)
 	if at := slices.IndexFunc(columns, binding.Reads); at >= 0 {
 		q.omittable = t.Columns[columns[at]].Name + " of " + t.Name.String()
 	}

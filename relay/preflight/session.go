@@ -25,7 +25,7 @@ func (p *plan) pollingSession(ctx context.Context, address string) []Item {
 		return nil
 	}
 	defer c.Close()
-	q := &source{section: sourceSection(address), plan: p, login: login, conn: (*binlog.Conn)(c)}
+	q := &source{section: sourceSection(address), plan: p, login: login, conn: &binlog.Conn{Conn: c}}
 	q.clock(ctx)
 	q.connectionLimit(ctx)
 	q.polledPatterns(ctx)

@@ -66,7 +66,7 @@ func (q *source) check(ctx context.Context) {
 		return
 	}
 	defer c.Close()
-	q.conn, q.query = (*binlog.Conn)(c), servercheck.On(c)
+	q.conn, q.query = &binlog.Conn{Conn: c}, servercheck.On(c)
 	if err := q.inspect(ctx); err != nil {
 		q.add(OK, checks.Login, "user %q", q.login.User)
 		q.fail("server", err)

@@ -41,7 +41,7 @@ func (q *source) tables(ctx context.Context) {
 func (q *source) pattern(ctx context.Context, rules *router.Router, name router.TableName,
 	seen map[router.TableName]bool) {
 	id := checks.ID{Name: checks.Tables, Subject: name.String()}
-	found, err := q.conn.MatchingTables(ctx, statementTimeout, catalog.TableName(name), q.server.FoldCase)
+	found, err := catalog.MatchingTables(ctx, q.conn.Conn, statementTimeout, catalog.TableName(name), q.server.FoldCase)
 	if err != nil {
 		q.addFor(id, Unknown, "%v", err)
 		return
@@ -164,7 +164,7 @@ func (q *source) snapshot(ctx context.Context) {
 			tables = append(tables, t)
 			continue
 		}
-		matching, err := q.conn.MatchingTables(ctx, statementTimeout, t.Name, q.server.FoldCase)
+		matching, err := catalog.MatchingTables(ctx, q.conn.Conn, statementTimeout, t.Name, q.server.FoldCase)
 		if err != nil {
 			q.add(Unknown, "snapshot of "+t.Name.String(), "%v", err)
 		}
@@ -265,6 +265,6 @@ func (q *source) describe(ctx context.Context, name router.TableName) (*catalog.
 		return nil, engine, errors.New("information_schema does not list the table")
 	}
 	engine = tableEngine{name: rows[0][0], transactional: rows[0][1] == "YES"}
-	t, err := catalog.Describe(ctx, (*mysqlconn.Conn)(q.conn), statementTimeout, catalog.TableName(name))
+	t, err := catalog.Describe(ctx, q.conn.Conn, statementTimeout, catalog.TableName(name))
 	return t, engine, err
 }

@@ -10,7 +10,6 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
 	"outbox-relay/internal/app/setup"
-	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/checks"
 	"outbox-relay/internal/table/rowscan"
@@ -33,9 +32,9 @@ func checkAddedTables(
 	// The checks of the source report its errors.
 	var rows int64
 	names, _ := setup.TablesNow(ctx, cfg, setup.Login(cfg), added)
-	_ = setup.OnSource(ctx, cfg, func(c *binlog.Conn, _ mysqlconn.Login) error {
+	_ = setup.OnSource(ctx, cfg, func(c *binlog.Conn) error {
 		for _, t := range setup.SnapshotTables(cfg, names) {
-			n, err := rowscan.Examined(ctx, (*mysqlconn.Conn)(c), t.Name, t.Where)
+			n, err := rowscan.Examined(ctx, c.Conn, t.Name, t.Where)
 			if err != nil {
 				return err
 			}

@@ -15,7 +15,6 @@ import (
 	"outbox-relay/internal/cleanup/afterpublish"
 	"outbox-relay/internal/kafka/kafkaread"
 	"outbox-relay/internal/mysql/catalog"
-	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/servercheck"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/checks"
@@ -170,8 +169,8 @@ func onlyMovesRules(cfg *config.Config, f setup.RunOptions, stored *checkpoint.C
 // checkBinlogOutlasts compares the binlog retention with the delay. Another check reports one that is unknown.
 func checkBinlogOutlasts(ctx context.Context, cfg *config.Config, delay time.Duration) []checks.Result {
 	var kept servercheck.Retention
-	err := setup.OnSource(ctx, cfg, func(c *binlog.Conn, _ mysqlconn.Login) (err error) {
-		kept, err = servercheck.ReadRetention(servercheck.On((*mysqlconn.Conn)(c)))
+	err := setup.OnSource(ctx, cfg, func(c *binlog.Conn) (err error) {
+		kept, err = servercheck.ReadRetention(servercheck.On(c.Conn))
 		return err
 	})
 	if err != nil || !kept.Known || kept.Age >= binlogMargin*delay {

@@ -27,15 +27,15 @@ func Siblings(ctx context.Context, cfg *config.Config, sources []*config.Config)
 		return nil
 	}
 	// The checks of the source report errors.
-	_ = setup.OnSource(ctx, cfg, func(c *binlog.Conn, login mysqlconn.Login) error {
-		server, err := c.Server(login.At())
+	_ = setup.OnSource(ctx, cfg, func(c *binlog.Conn) error {
+		server, err := c.Server(c.Login().At())
 		if err != nil {
 			return err
 		}
 		taken := takenTables(cfg, sources)
 		items = nil
 		for _, rule := range lists {
-			omitted, err := omittedSiblings(ctx, (*mysqlconn.Conn)(c), rule, taken, server.FoldCase)
+			omitted, err := omittedSiblings(ctx, c.Conn, rule, taken, server.FoldCase)
 			if err != nil {
 				return err
 			}

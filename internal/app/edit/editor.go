@@ -15,7 +15,6 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/mysql/lease"
-	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/problem/stored"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/relay"
@@ -176,8 +175,8 @@ func ResolvePosition(
 func findPosition(
 	ctx context.Context, cfg *config.Config, find func(*binlog.Conn, *binlog.Server) (*gtid.Set, error),
 ) (position *gtid.Set, found *binlog.Server, err error) {
-	err = setup.OnSource(ctx, cfg, func(c *binlog.Conn, l mysqlconn.Login) error {
-		s, err := c.Server(l.Address)
+	err = setup.OnSource(ctx, cfg, func(c *binlog.Conn) error {
+		s, err := c.Server(c.Login().Address)
 		if err != nil {
 			return err
 		}

@@ -12,7 +12,6 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/app/start"
-	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/problem/stored"
 	"outbox-relay/internal/resume"
@@ -54,8 +53,8 @@ func (m *Move) Compare(ctx context.Context) error {
 	o.Place.Last, o.Place.Micros = resume.Last(m.Old) // also if the checkpoint names no server
 	one := *m.Config
 	one.Source.Addresses = []string{m.Server.Address}
-	err := setup.OnSource(ctx, &one, func(c *binlog.Conn, l mysqlconn.Login) error {
-		s, err := c.Server(l.Address)
+	err := setup.OnSource(ctx, &one, func(c *binlog.Conn) error {
+		s, err := c.Server(c.Login().Address)
 		if err == nil {
 			m.history, err = c.LostHistory(ctx, s, o)
 		}

@@ -5,7 +5,6 @@ import (
 	"maps"
 	"slices"
 
-	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
 	"outbox-relay/internal/app/setup"
@@ -142,7 +141,7 @@ func TablesWithoutRule(
 	defer rows.Conn.Close()
 
 	foldCase := rows.FoldCase || cfg.Source.IgnoreTableCase
-	found, err := (*binlog.Conn)(rows.Conn).MatchingTables(ctx, setup.ReadTimeout, catalog.TableName(name), foldCase)
+	found, err := catalog.MatchingTables(ctx, rows.Conn, setup.ReadTimeout, catalog.TableName(name), foldCase)
 	return slices.DeleteFunc(found, func(t catalog.TableName) bool {
 		return len(setup.RulesCovering(cfg, router.TableName(t), foldCase)) > 0
 	}), err

@@ -14,7 +14,6 @@ import (
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/deadletter"
 	"outbox-relay/internal/kafka/kafkaread"
-	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
 	"outbox-relay/internal/table/rulehistory"
@@ -144,8 +143,8 @@ func executedOn(ctx context.Context, sources []*config.Config) *gtid.Set {
 	defer cancel()
 	all := new(gtid.Set)
 	for _, cfg := range sources {
-		err := setup.OnSource(ctx, cfg, func(c *binlog.Conn, l mysqlconn.Login) error {
-			s, err := c.Server(l.Address)
+		err := setup.OnSource(ctx, cfg, func(c *binlog.Conn) error {
+			s, err := c.Server(c.Login().Address)
 			if err == nil && s.Executed != nil && s.Executed.Kind() != gtid.KindFile {
 				all.AddSet(s.Executed)
 			}

@@ -53,7 +53,7 @@ func connectedReader(ctx context.Context, cfg *config.Config) (found *outboxread
 		}
 		primary := role >= mysqlsession.Writable
 		if primary || found == nil && (!primaryOnly || role == mysqlsession.Replica) {
-			r, err := outboxReaderOn(ctx, cfg, (*binlog.Conn)(c), l)
+			r, err := outboxReaderOn(ctx, cfg, &binlog.Conn{Conn: c}, l)
 			if err != nil {
 				return err
 			}
@@ -92,7 +92,7 @@ func outboxReaderOn(
 	}
 	seen := map[catalog.TableName]bool{}
 	for _, pattern := range r.Router.Tables() {
-		names, err := c.MatchingTables(ctx, setup.ReadTimeout, catalog.TableName(pattern), o.FoldCase)
+		names, err := catalog.MatchingTables(ctx, c.Conn, setup.ReadTimeout, catalog.TableName(pattern), o.FoldCase)
 		if err != nil {
 			return nil, err
 		}

@@ -12,7 +12,6 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/app/inspect"
 	"outbox-relay/internal/app/setup"
-	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/poisonrows"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
@@ -146,7 +145,7 @@ func (s *FixSource) AllowSize(topic string, size int) string {
 
 // Executed implements fix.Source.
 func (s *FixSource) Executed(ctx context.Context) (executed *gtid.Set, err error) {
-	err = setup.OnSource(ctx, s.Config, func(c *binlog.Conn, _ mysqlconn.Login) (err error) {
+	err = setup.OnSource(ctx, s.Config, func(c *binlog.Conn) (err error) {
 		executed, err = c.Executed(ctx, setup.ReadTimeout)
 		return err
 	})

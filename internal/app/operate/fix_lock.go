@@ -7,7 +7,6 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/internal/app/setup"
-	"outbox-relay/internal/mysql/mysqlconn"
 )
 
 // WithLock implements fix.Source. It holds a named lock on the server, which ends with the process. It waits a moment
@@ -15,7 +14,7 @@ import (
 func (s *FixSource) WithLock(ctx context.Context, work func() error) error {
 	cfg := s.Config
 	var result error
-	err := setup.OnSource(ctx, cfg, func(c *binlog.Conn, _ mysqlconn.Login) error {
+	err := setup.OnSource(ctx, cfg, func(c *binlog.Conn) error {
 		const idle = "SET SESSION wait_timeout = 86400"
 		if _, err := c.Rows(ctx, setup.ReadTimeout, idle); err != nil {
 			return err

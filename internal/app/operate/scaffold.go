@@ -137,7 +137,7 @@ func presentPosition(ctx context.Context, cfg *config.Config) (*gtid.Set, error)
 		return nil, err
 	}
 	defer conn.Close()
-	return (*binlog.Conn)(conn).Executed(ctx, 30*time.Second)
+	return (&binlog.Conn{Conn: conn}).Executed(ctx, 30*time.Second)
 }
 
 func dialFirst(ctx context.Context, cfg *config.Config) (_ *mysqlconn.Conn, failures error) {

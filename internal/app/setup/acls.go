@@ -5,6 +5,7 @@ import (
 	"sync"
 
 	"outbox-relay/config"
+	"outbox-relay/internal/deadletter"
 	"outbox-relay/internal/kafka/admin"
 	"outbox-relay/relay/preflight"
 )
@@ -14,7 +15,7 @@ func KafkaACLs(cfg *config.Config) []admin.ACL {
 	acls := preflight.ACLs(preflight.Options{
 		Rules: Rules(cfg), Kafka: KafkaOptions(cfg), Audit: cfg.Audits(),
 		DeadLetterTopics: DeadLetterTopics(cfg), CheckpointTopic: CheckpointTopic(cfg),
-	}, RedriveGroup(cfg))
+	}, deadletter.Group(cfg.Name))
 	return append(acls, admin.ConsumerGroups())
 }
 

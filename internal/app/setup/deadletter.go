@@ -35,7 +35,7 @@ func ParkingOf(cfg *config.Config) *kafka.Parking {
 			}
 			return ""
 		},
-		Topics: topics, Group: RedriveGroup(cfg), Limit: cfg.Limits.ParkedKeys,
+		Topics: topics, Group: deadletter.Group(cfg.Name), Limit: cfg.Limits.ParkedKeys,
 		Of: func(message *router.Record) (topic string, ok bool) {
 			info, ok := deadletter.Parse(cfg.Name, message)
 			return info.Topic, ok
@@ -110,9 +110,6 @@ func UsedPoisonTopics(ctx context.Context, cfg *config.Config) ([]string, error)
 		return p.Policy == config.PolicyDeadLetter || slices.Contains(existing, p.Topic)
 	}), nil
 }
-
-// RedriveGroup returns the consumer group that holds the state of the relay's dead letters.
-func RedriveGroup(cfg *config.Config) string { return deadletter.Group(cfg.Name) }
 
 // OpenDeadLetters opens the relay's dead letters in a topic.
 func OpenDeadLetters(ctx context.Context, cfg *config.Config, topic string) (*redrive.Queue, error) {

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"outbox-relay/config"
+	"outbox-relay/internal/deadletter"
 	"outbox-relay/internal/kafka/admin"
 	"outbox-relay/internal/kafka/permission"
 	"outbox-relay/internal/problem"
@@ -50,7 +51,7 @@ func WithDeadLetterACLs(ctx context.Context, cfg *config.Config, topic string, e
 	if !permission.Lacked(err) {
 		return err
 	}
-	grants, _, _ := missingACLs(ctx, cfg, []string{topic}, RedriveGroup(cfg))
+	grants, _, _ := missingACLs(ctx, cfg, []string{topic}, deadletter.Group(cfg.Name))
 	return problem.Wrap(err, grants...)
 }
 

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"outbox-relay/config"
+	"outbox-relay/internal/deadletter"
 	"outbox-relay/internal/kafka/admin"
 	"outbox-relay/internal/problem"
 	"outbox-relay/relay/kafka"
@@ -30,7 +31,7 @@ func MissingPoisonTopic(ctx context.Context, cfg *config.Config, rule int) strin
 // DeadLetterACLs implements wiring.Relay.DeadLetterACLs. "config grants" prints these only for the policy dead_letter.
 func DeadLetterACLs(ctx context.Context, cfg *config.Config, rule int) (grants problem.Steps, unwritable bool) {
 	topic := PoisonOfRule(cfg, rule).Topic
-	grants, denied, _ := missingACLs(ctx, cfg, []string{topic}, RedriveGroup(cfg))
+	grants, denied, _ := missingACLs(ctx, cfg, []string{topic}, deadletter.Group(cfg.Name))
 
 	// Without its rule, the row may go to another topic.
 	certain := rule >= 0 || len(adminRelay(cfg).DeadLetterTopics) == 1

@@ -39,10 +39,8 @@ func Login(cfg *config.Config) mysqlconn.Login {
 }
 
 // OnSource calls f with a connection to each server of the source in turn, until it succeeds.
-func OnSource(ctx context.Context, cfg *config.Config, f func(*binlog.Conn, mysqlconn.Login) error) error {
-	return SourceRotation(cfg).First(ctx, func(c *mysqlconn.Conn) error {
-		return f((*binlog.Conn)(c), c.Login())
-	})
+func OnSource(ctx context.Context, cfg *config.Config, f func(*binlog.Conn) error) error {
+	return SourceRotation(cfg).First(ctx, func(c *mysqlconn.Conn) error { return f(&binlog.Conn{Conn: c}) })
 }
 
 // SourceRotation returns a new rotation of the source's servers.

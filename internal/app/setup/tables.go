@@ -166,7 +166,7 @@ func Matching(
 func matchingOn(
 	ctx context.Context, conn *mysqlconn.Conn, p router.TableName, primary bool,
 ) ([]catalog.TableName, error) {
-	c := (*binlog.Conn)(conn)
+	c := &binlog.Conn{Conn: conn}
 	l := conn.Login()
 	s, err := c.Server(l.At())
 	if err != nil {
@@ -175,7 +175,7 @@ func matchingOn(
 	if primary && s.ReadOnly {
 		return nil, fmt.Errorf("the server at %s is read-only and source.read_from is primary", l.At())
 	}
-	return c.MatchingTables(ctx, ReadTimeout, catalog.TableName{Schema: p.Schema, Name: p.Name}, s.FoldCase)
+	return catalog.MatchingTables(ctx, c.Conn, ReadTimeout, catalog.TableName{Schema: p.Schema, Name: p.Name}, s.FoldCase)
 }
 
 // snapshotFaults returns a ConfigError if a snapshot could not read the tables.

@@ -9,7 +9,6 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/config"
-	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/router"
 )
 
@@ -91,7 +90,7 @@ func knownTables(ctx context.Context, cfg *config.Config) (tables []router.Table
 func caseSensitiveTables(ctx context.Context, cfg *config.Config) (tables []router.TableName, err error) {
 	ctx, cancel := context.WithTimeout(ctx, spellingTimeout)
 	defer cancel()
-	err = OnSource(ctx, cfg, func(c *binlog.Conn, _ mysqlconn.Login) error {
+	err = OnSource(ctx, cfg, func(c *binlog.Conn) error {
 		rows, err := c.Rows(ctx, spellingTimeout, "SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.TABLES "+
 			"WHERE TABLE_TYPE NOT LIKE '%VIEW' AND @@lower_case_table_names = 0 ORDER BY 1, 2")
 		for _, row := range rows {

@@ -12,7 +12,6 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/kafka/kafkaread"
-	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/internal/problem"
 	"outbox-relay/router"
@@ -76,8 +75,8 @@ func tablesOverlap(a, b []string) bool {
 // wasReadFor reports whether c is a position on a server of the source. It fails if none responds.
 func wasReadFor(ctx context.Context, cfg *config.Config, c *checkpoint.Checkpoint) (bool, error) {
 	responded := false
-	err := setup.OnSource(ctx, cfg, func(conn *binlog.Conn, l mysqlconn.Login) error {
-		server, err := conn.Server(l.Address)
+	err := setup.OnSource(ctx, cfg, func(conn *binlog.Conn) error {
+		server, err := conn.Server(conn.Login().Address)
 		if err != nil || hasHistoryOf(server, c) {
 			return err
 		}

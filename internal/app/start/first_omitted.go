@@ -45,10 +45,10 @@ func omittedRows(ctx context.Context, cfg *config.Config, tables []string, rows 
 	found.To, _ = timearg.Parse(cfg.Source.Start, time.Now()) // zero unless it is an age
 	names, err := setup.TablesNow(ctx, cfg, setup.Login(cfg), tables)
 	if err == nil {
-		err = setup.OnSource(ctx, cfg, func(c *binlog.Conn, l mysqlconn.Login) (err error) {
+		err = setup.OnSource(ctx, cfg, func(c *binlog.Conn) (err error) {
 			var logged time.Time
 			if !purged { // the binlog may have been reset
-				s, err := c.Server(l.At())
+				s, err := c.Server(c.Login().At())
 				if err != nil {
 					return err
 				}

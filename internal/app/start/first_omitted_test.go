@@ -10,7 +10,6 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/config"
 	"outbox-relay/internal/app/setup"
-	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/testkit/sandbox"
 )
 
@@ -57,7 +56,7 @@ tables: [{table: "`+db+`.%", topic: t}]
 	sandbox.Require(t, m.Exec(t.Context(), "CREATE TABLE "+keyed+" (id BINARY(16) PRIMARY KEY)"))
 	want("latest", purged, used)
 
-	sandbox.Require(t, setup.OnSource(t.Context(), cfg, func(c *binlog.Conn, _ mysqlconn.Login) error {
+	sandbox.Require(t, setup.OnSource(t.Context(), cfg, func(c *binlog.Conn) error {
 		reset := time.Now().Add(time.Hour)
 		got, err := usedTables(t.Context(), c, append(names, counted, keyed), reset, 0)
 		if want := []string{names[0], names[1], counted, keyed}; !slices.Equal(got, want) {

@@ -15,7 +15,6 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/app/inspect"
 	"outbox-relay/internal/app/setup"
-	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/stored"
 	"outbox-relay/internal/support/quote"
@@ -65,8 +64,8 @@ func Review(
 
 // reviewedServer returns the server with which to compare Kafka's positions, or nil.
 func reviewedServer(ctx context.Context, cfg *config.Config, f setup.RunOptions) (server *binlog.Server) {
-	_ = setup.OnSource(ctx, cfg, func(conn *binlog.Conn, l mysqlconn.Login) (err error) {
-		if server, err = conn.Server(l.At()); err == nil && server.ReadOnly {
+	_ = setup.OnSource(ctx, cfg, func(conn *binlog.Conn) (err error) {
+		if server, err = conn.Server(conn.Login().At()); err == nil && server.ReadOnly {
 			return errors.New("a replica may lag, so another server is better")
 		}
 		return err
@@ -168,10 +167,10 @@ func markedRows(ctx context.Context, cfg *config.Config, s *binlog.Server) (evid
 	ctx, cancel := context.WithTimeout(ctx, reviewTimeout)
 	defer cancel()
 	rules := setup.MarkRules(cfg)
-	_ = setup.OnSource(ctx, cfg, func(c *binlog.Conn, _ mysqlconn.Login) error {
-		names, err := rules.Tables(ctx, (*mysqlconn.Conn)(c), s.FoldCase)
+	_ = setup.OnSource(ctx, cfg, func(c *binlog.Conn) error {
+		names, err := rules.Tables(ctx, c.Conn, s.FoldCase)
 		for _, name := range names {
-			t, err := rules.Describe(ctx, (*mysqlconn.Conn)(c), name, s.FoldCase)
+			t, err := rules.Describe(ctx, c.Conn, name, s.FoldCase)
 			if err != nil {
 				continue
 			}
@@ -180,7 +179,7 @@ func markedRows(ctx context.Context, cfg *config.Config, s *binlog.Server) (evid
 				cfg.Source.Start == config.StartSnapshot && rules[0].Snapshot.Where != "" {
 				marked += " AND (" + rules[0].Snapshot.Where + "\n)"
 			}
-			if n, _ := rowscan.Count(ctx, (*mysqlconn.Conn)(c), t.Described, marked, 1, nil); n > 0 {
+			if n, _ := rowscan.Count(ctx, c.Conn, t.Described, marked, 1, nil); n > 0 {
 				evidence = router.TableName(name).String()
 				return nil
 			}

@@ -14,7 +14,6 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/mysql/catalog"
-	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/stored"
 	"outbox-relay/internal/support/quote"
@@ -88,19 +87,19 @@ func ReviewIDs(
 	defer cancel()
 	var started time.Time
 	var forgot bool
-	_ = setup.OnSource(ctx, cfg, func(c *binlog.Conn, l mysqlconn.Login) (err error) {
+	_ = setup.OnSource(ctx, cfg, func(c *binlog.Conn) (err error) {
 		if started, err = lastStart(ctx, c); err != nil {
 			return err
 		}
 		if !mayBeBetween(started, before, row) {
 			return nil
 		}
-		described, err := catalog.Describe(ctx, (*mysqlconn.Conn)(c), setup.ReadTimeout, catalog.TableName(name))
+		described, err := catalog.Describe(ctx, c.Conn, setup.ReadTimeout, catalog.TableName(name))
 		if err != nil || !hasCountedID(cfg, name, described) {
 			return err
 		}
 		// Those times are whole seconds, so both rows can still be on the same side of the start.
-		server, err := c.Server(l.At())
+		server, err := c.Server(c.Login().At())
 		forgot = err != nil || !c.RanThrough(ctx, server, before.File, row.File)
 		return nil
 	})

@@ -14,7 +14,6 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/kafka/conn"
-	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/problem/stored"
@@ -83,8 +82,8 @@ func continuesAfterRestore(ctx context.Context, cfg *config.Config, c *checkpoin
 	if i < 0 || c.Last != nil {
 		return false
 	}
-	_ = setup.OnSource(ctx, cfg, func(conn *binlog.Conn, l mysqlconn.Login) error {
-		s, err := conn.Server(l.At())
+	_ = setup.OnSource(ctx, cfg, func(conn *binlog.Conn) error {
+		s, err := conn.Server(conn.Login().At())
 		if err != nil {
 			return err
 		}
@@ -126,8 +125,8 @@ func (u *undone) read(ctx context.Context, cfg *config.Config, depth int64) erro
 
 // onServer calls work with a new connection to the address of u.server.
 func (u *undone) onServer(ctx context.Context, cfg *config.Config, work func(*binlog.Conn) error) error {
-	return setup.OnSource(ctx, cfg, func(c *binlog.Conn, l mysqlconn.Login) error {
-		if l.At() != u.server.Address {
+	return setup.OnSource(ctx, cfg, func(c *binlog.Conn) error {
+		if c.Login().At() != u.server.Address {
 			return fmt.Errorf("it is not %s", u.server.Address)
 		}
 		return work(c)

@@ -158,7 +158,7 @@ func lacksTables(ctx context.Context, cfg *config.Config, c *checkpoint.Checkpoi
 	}
 
 	var denied []catalog.TableName
-	_ = setup.OnSource(ctx, cfg, func(conn *binlog.Conn, l mysqlconn.Login) error {
+	_ = setup.OnSource(ctx, cfg, func(conn *binlog.Conn) error {
 		mayExist := func(name string) bool {
 			table, _ := router.ParseTableName(name) // it is from a valid rule
 			_, err := conn.Rows(ctx, setup.ReadTimeout, "SELECT 1 FROM "+sqlname.QuoteTable(table)+" LIMIT 0")
@@ -168,7 +168,7 @@ func lacksTables(ctx context.Context, cfg *config.Config, c *checkpoint.Checkpoi
 			}
 			return !mysqlconn.TableMissing(err)
 		}
-		server, err := conn.Server(l.At())
+		server, err := conn.Server(conn.Login().At())
 		lacks = err == nil && (c.SourceUUID == "" || hasHistoryOf(server, c)) && !slices.ContainsFunc(names, mayExist)
 		return err
 	})

@@ -13,9 +13,6 @@ import (
 
 const gssapi = "gssapi"
 
-// CauseKDC is the Cause of a connection that has no Kerberos ticket because no KDC responds.
-const CauseKDC = kerberos.CauseKDC
-
 func (s SASL) kerberos() kerberos.Settings {
 	return kerberos.Settings{Principal: s.User, Keytab: s.Keytab, Service: s.ServiceName, Config: s.KerberosConfig}
 }

@@ -16,12 +16,6 @@ func (c *Conn) Close() error {
 	return c.hangUp()
 }
 
-// Abort is like Close, but never logs out.
-func (c *Conn) Abort() error {
-	c.stop()
-	return c.net.Close()
-}
-
 func (c *Conn) hangUp() error {
 	c.loggedOut.Do(c.logOut)
 	return c.net.Close()

@@ -31,8 +31,8 @@ const (
 
 var backoffs atomic.Pointer[loginBackoff] // nil until EnableBackoff is called
 
-// EnableBackoff turns on the backoff for all later logins of the process. The backoff is off by default, because
-// programs that import the public packages rely on each login reaching the server.
+// EnableBackoff turns on the backoff for all later logins of the process. main calls it. Tests do not, because
+// those that share a process and a server would delay each other's logins.
 func EnableBackoff() { backoffs.Store(newLoginBackoff()) }
 
 // RetryLogins lets the next login of every account reach its server, however long its backoff still lasts.

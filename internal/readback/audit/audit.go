@@ -32,6 +32,7 @@ import (
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/table/outbox"
+	"outbox-relay/internal/table/rowscan"
 	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/internal/table/trouble"
 	"outbox-relay/relay"
@@ -177,7 +178,7 @@ const maxQuietFailures = 5
 
 // mayBeSchemaChange reports whether a pass may have failed only because a table was altered or dropped meanwhile.
 func mayBeSchemaChange(err error) bool {
-	return errors.Is(err, outboxread.ErrAltered) || outbox.MetMigration(err) ||
+	return errors.Is(err, rowscan.ErrAltered) || outbox.MetMigration(err) ||
 		mysqlconn.TableMissing(err) || mysqlconn.StatementWrong(err)
 }
 

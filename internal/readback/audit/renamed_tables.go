@@ -10,6 +10,7 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/readback/outboxread"
+	"outbox-relay/internal/table/rowscan"
 	"outbox-relay/router"
 )
 
@@ -113,7 +114,7 @@ func (p *pass) reloadRenames(ctx context.Context) error {
 	before := p.reader.Renames.Columns
 	p.loadRenames()
 	if p.sawColumnMismatch && !slices.Equal(before, p.reader.Renames.Columns) {
-		return fmt.Errorf("a column was renamed: %w", outboxread.ErrAltered)
+		return fmt.Errorf("a column was renamed: %w", rowscan.ErrAltered)
 	}
 	return nil
 }

@@ -30,7 +30,7 @@ func (r *Reader) OldestBinlogTime(ctx context.Context) (time.Time, error) {
 	}
 	defer conn.Close()
 
-	c := (*binlog.Conn)(conn)
+	c := &binlog.Conn{Conn: conn}
 	s, err := c.Server(r.Login.At())
 	if err != nil {
 		return time.Time{}, err

@@ -193,7 +193,7 @@ func (r *Reader) visitRows(tx *binlog.Transaction, s *Selection, row *Row, visit
 // and otherwise opens a connection for this one call.
 func (r *Reader) Executed(ctx context.Context) (*gtid.Set, error) {
 	if r.Conn != nil {
-		executed, err := (*binlog.Conn)(r.Conn).Executed(ctx, mysqlconn.DefaultTimeout)
+		executed, err := (&binlog.Conn{Conn: r.Conn}).Executed(ctx, mysqlconn.DefaultTimeout)
 		if err == nil {
 			return executed, nil
 		}

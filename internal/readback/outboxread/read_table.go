@@ -499,14 +499,8 @@ func (s *tableScan) visitChunk(rows *rowscan.Rows) (droppedLowerBound bool, err 
 	}
 }
 
-// ErrAltered means that a table's columns or keys changed while the table was being read. A new scan may succeed.
-var ErrAltered = rowscan.ErrAltered
-
 // ErrNoIDColumn means that a table does not have Selection.IDColumn.
 var ErrNoIDColumn = errors.New("the table has no such column")
 
 // ErrNeedsScan means that no index keeps a scan within Scan.MaxExamined.
 var ErrNeedsScan = errors.New("the table is large, and no index fits the search")
-
-// ErrNoKey means that a table cannot be read, because it has no primary key.
-var ErrNoKey = rowscan.ErrNoKey

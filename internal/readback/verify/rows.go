@@ -11,6 +11,7 @@ import (
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/table/outbox"
+	"outbox-relay/internal/table/rowscan"
 	"outbox-relay/internal/table/rulehistory"
 )
 
@@ -90,7 +91,7 @@ func (src *rowSource) eachTableRow(ctx context.Context, how outboxread.Scan, vis
 		dating, err := src.readTable(ctx, t, how, visit)
 		// A table without a key cannot be searched by id. That is no error if the binlog can supply its rows, or during the
 		// search for equal rows, for which withEqualRows clears request.IDs.
-		if src.selectsByID && errors.Is(err, outboxread.ErrNoKey) && (src.readsBinlog() || request.IDs == nil) {
+		if src.selectsByID && errors.Is(err, rowscan.ErrNoKey) && (src.readsBinlog() || request.IDs == nil) {
 			continue
 		}
 		if err != nil {

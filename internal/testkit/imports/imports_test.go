@@ -87,6 +87,7 @@ var rules = []rule{
 		"internal/mysql/mysqlconn", "internal/mysql/catalog", "internal/resume", "internal/kafka/permission",
 		"internal/kafka/newtopic",
 		"internal/table/rowtopics", "internal/table/rulehistory", "internal/table/misfit",
+		"internal/kafka/kerberos",
 	}},
 	{name: "relay/relaytest"},
 	{name: "examples/orders/internal/shop", imports: []string{"kit/*", "examples/*"}},
@@ -173,6 +174,7 @@ var rules = []rule{
 		"internal/readback/outboxread", "internal/deadletter", "internal/kafka/republish",
 		"internal/mysql/jsonpath", "internal/cleanup/afterpublish", "internal/table/rulehistory",
 		"internal/readback/prefilter", "internal/table/outbox", "snapshot", "internal/mysql/catalog",
+		"internal/table/rowscan",
 	}},
 	{name: "internal/repair/fix", imports: []string{
 		"binlog/gtid", "router", "checkpoint", "config", "relay", "internal/report", "internal/readback/outboxread",
