@@ -24,7 +24,7 @@ func (g *rig) wantLosses(want ...loss.Reason) []relay.PossibleLoss {
 		g.t.Fatalf("the status has %v and %q, the store %v; want %v", st.PossibleLosses, st.Warnings, stored, want)
 	}
 	for i, reason := range want {
-		if st.PossibleLosses[i].Reason != reason || !strings.Contains(st.Warnings[i], "dismiss "+stored[i].ID) {
+		if st.PossibleLosses[i].Reason != reason || !strings.Contains(st.Warnings[i], "fix "+stored[i].ID) {
 			g.t.Errorf("the warning %q is not of the reason %s", st.Warnings[i], reason)
 		}
 	}

@@ -50,7 +50,8 @@ func (r *Relay) recounterFor(id string) (c wiring.Recounter) {
 func (r *Relay) dismissAfterRecount(ctx context.Context, c wiring.Recounter, id string) (string, error) {
 	c.Recount(ctx)
 	if slices.ContainsFunc(r.Status().Problems, func(p problem.Problem) bool { return p.ID == id }) {
-		return "", errors.New("nothing was dismissed: its rows are still waiting; see outbox-relay status")
+		return "", errors.New("nothing was dismissed: its rows are still waiting; publish or discard them " +
+			"with the steps that outbox-relay status shows")
 	}
 	return "dismissed " + quote.Terminal(id), nil
 }

@@ -156,7 +156,7 @@ func (r *Relay) Resume(ctx context.Context) (string, error) {
 	unsaved := active && r.pause.waitUntil(ctx, func() bool { return !r.pause.unsaved }) != nil
 	switch h, _ := r.halts.get(); {
 	case h != nil:
-		return "", fmt.Errorf("resume does not end a halt, and the relay is %w", h)
+		return "", fmt.Errorf("the relay is not paused now, but resume does not end a halt, and the relay is %w", h)
 	case !active:
 		return "this instance is not active: it has no pause of its own now, " +
 			"but a pause stored in the checkpoint still applies if it takes over", nil

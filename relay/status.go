@@ -9,6 +9,7 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/cleanup"
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/support/quote"
 )
 
 // Status is the state of a relay. It is the body of /status, and /readyz and the gauges are derived from it.
@@ -50,7 +51,7 @@ type Status struct {
 
 	// Halt has the parts of Halted as fields.
 	Halt *HaltStatus `json:"halt,omitempty"`
-	// Warnings has one line for each of the Problems that does not block publishing.
+	// Warnings has one line for each of the Problems that does not block publishing, with the steps that people see.
 	Warnings []string `json:"warnings,omitempty"`
 	// PossibleLosses has the details of those Problems that are possible losses.
 	PossibleLosses []PossibleLoss `json:"possible_losses,omitempty"`
@@ -213,8 +214,13 @@ func (r *Relay) Status() Status {
 
 // SetProblems sets Problems, and derives Warnings from them.
 func (s *Status) SetProblems(list []problem.Problem) {
-	s.Problems = list
-	s.Warnings = problem.Lines(slices.DeleteFunc(slices.Clone(list), func(p problem.Problem) bool { return p.Blocks }))
+	s.Problems, s.Warnings = list, nil
+	for _, p := range list {
+		if !p.Blocks {
+			p.Steps = p.Steps.Shown()
+			s.Warnings = append(s.Warnings, quote.Terminal(p.Line()))
+		}
+	}
 }
 
 // describe fills in the fields that only an active instance has.

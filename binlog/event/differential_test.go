@@ -73,8 +73,9 @@ func compareGTID(t *testing.T, e ev, o replication.GTIDEvent) {
 		t.Fatal(err)
 	}
 	// go-mysql reads numbers from 2^55 on as 0.
-	if g.GTID.UUID != [16]byte(o.SID) || g.GTID.Number != o.GNO && g.GTID.Number < 1<<55 || g.GTID.Tag != fmt.Sprint(o.Tag) ||
-		g.ImmediateCommit != o.ImmediateCommitTimestamp || g.TransactionLength != o.TransactionLength || g.ServerVersion != o.ImmediateServerVersion {
+	if g.GTID.UUID != [16]byte(o.SID) || g.GTID.Number != o.GNO && g.GTID.Number < 1<<55 ||
+		g.GTID.Tag != fmt.Sprint(o.Tag) || g.ImmediateCommit != o.ImmediateCommitTimestamp ||
+		g.TransactionLength != o.TransactionLength || g.ServerVersion != o.ImmediateServerVersion {
 		t.Errorf("GTID %+v, want %+v", g, o)
 	}
 	if original := o.OriginalCommitTimestamp; original != 0 && original != g.OriginalCommit {

@@ -30,12 +30,7 @@ func adminRelay(cfg *config.Config) admin.Relay {
 	return admin.Relay{
 		Name: cfg.Name, IAM: cfg.Kafka.SASL.Mechanism == config.MechanismMSKIAM,
 		DeadLetterTopics: PoisonTopics(cfg, func(config.Poison) bool { return true }),
-		Needs: sync.OnceValue(func() (needs []admin.ACL) {
-			for _, a := range KafkaACLs(cfg) {
-				needs = append(needs, a)
-			}
-			return slices.Clip(needs)
-		}),
+		Needs:            sync.OnceValue(func() []admin.ACL { return slices.Clip(KafkaACLs(cfg)) }),
 	}
 }
 
