@@ -155,7 +155,7 @@ func (f *follower) await(what string, condition func(binlog.Status) bool) {
 		state = fmt.Sprintf("keys %q, halt %v", f.keys, f.halt)
 		return condition(s)
 	}) {
-		f.t.Fatalf("waiting for %s: %s, at %s, last error %v, warnings %q", what, state, s.Address, s.LastError, s.Warnings)
+		f.t.Fatalf("waiting for %s: %s, at %s, last error %v, warnings %v", what, state, s.Address, s.LastError, s.Warnings)
 	}
 }
 

@@ -104,7 +104,7 @@ func TestChosenTimestampsDoNotExpireWithoutAWarning(t *testing.T) {
 			}
 			want, warnings := min(len(c.setting), 1), h.p.Stats().Warnings
 			if len(warnings) != want || want == 1 && !containsAll(warnings[0].Line(), topic, c.setting, "kafka.timestamp") {
-				t.Errorf("warnings: %q", warnings)
+				t.Errorf("warnings: %v", warnings)
 			}
 			if n := log.count(`level=WARN msg="records are near`); n != want {
 				t.Errorf("%d warnings logged, want %d", n, want)
@@ -131,7 +131,7 @@ func TestAHigherRetentionEndsTheAgeWarning(t *testing.T) {
 	h.sendAged(topic, 0, 45*time.Minute)
 	h.drain(patience)
 	if warnings := h.p.Stats().Warnings; len(warnings) != 1 {
-		t.Fatalf("warnings: %q", warnings)
+		t.Fatalf("warnings: %v", warnings)
 	}
 	admin, err := k.Admin()
 	sandbox.Require(t, err)
@@ -139,7 +139,7 @@ func TestAHigherRetentionEndsTheAgeWarning(t *testing.T) {
 	forEver := map[string]*string{"retention.ms": new("-1")}
 	sandbox.Require(t, admin.AlterConfig(sarama.TopicResource, topic, forEver, false))
 	if !sandbox.Within(30*time.Second, func() bool { return len(h.p.Stats().Warnings) == 0 }) {
-		t.Errorf("the warning stays: %q", h.p.Stats().Warnings)
+		t.Errorf("the warning stays: %v", h.p.Stats().Warnings)
 	}
 }
 
@@ -172,7 +172,7 @@ func TestPublishTimeKeepsABacklogFromExpiring(t *testing.T) {
 		}
 	}
 	if w := h.p.Stats().Warnings; len(w) > 0 {
-		t.Errorf("warnings: %q", w)
+		t.Errorf("warnings: %v", w)
 	}
 }
 
@@ -220,7 +220,7 @@ func (h *harness) expectRenewed(topic string, ages []time.Duration, renewed ...t
 		}
 	}
 	if s := h.p.Stats(); len(s.Warnings) > 0 || s.AgeRatio > 0 {
-		h.t.Errorf("the age ratio is %v, with the warnings %q", s.AgeRatio, s.Warnings)
+		h.t.Errorf("the age ratio is %v, with the warnings %v", s.AgeRatio, s.Warnings)
 	}
 }
 

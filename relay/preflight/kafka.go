@@ -103,12 +103,7 @@ func (p *plan) kafkaClient() conn.Options {
 	o := p.Kafka
 	o.Relay.DeadLetterTopics = p.DeadLetterTopics
 	if o.Relay.Needs == nil {
-		o.Relay.Needs = func() (needs []admin.ACL) {
-			for _, a := range ACLs(p.Options, "") {
-				needs = append(needs, a)
-			}
-			return needs
-		}
+		o.Relay.Needs = func() []admin.ACL { return ACLs(p.Options, "") }
 	}
 	return conn.Options{
 		ClientID: cmp.Or(o.ClientID, "outbox-relay"), TLS: o.TLS, SASL: o.SASL, Dialer: o.Dialer, Relay: o.Relay,

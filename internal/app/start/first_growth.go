@@ -44,9 +44,8 @@ func CheckGrowth(ctx context.Context, cfg *config.Config, f setup.RunOptions) er
 	if from := store.Checkpoint.Store; from != cfg.Checkpoint.Store {
 		resume += ", and keep checkpoint.store: " + from + " until you move it with outbox-relay checkpoint move"
 	}
-	refusal.Advise(problem.Do(resume),
+	return refusal.Advise(problem.Do(resume),
 		problem.Do("only if this is a new shard, such as a copy of that server, add relay_name: "+cfg.Name))
-	return refusal
 }
 
 // formerCheckpoint returns the checkpoint of former in any store and the configuration that leads to it, or nil.

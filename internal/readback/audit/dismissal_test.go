@@ -38,7 +38,7 @@ func TestUnreadablePartsOfTheBinlogAreNotCountedAsRows(t *testing.T) {
 		a = New(o, a.State(), hooks)
 		st := a.Status()
 		if st.Unknown != step.unknown || len(st.Warnings) != 1 || !strings.Contains(st.Warnings[0].What, step.text) {
-			t.Errorf("after pass %d, %d rows are unknown, and the problems are %q", i, st.Unknown, st.Warnings)
+			t.Errorf("after pass %d, %d rows are unknown, and the problems are %v", i, st.Unknown, st.Warnings)
 		}
 	}
 }

@@ -63,7 +63,7 @@ func TestUnavailableRowHoldsBackOnlyItsKey(t *testing.T) {
 		f.publishes(p, "2 5")
 		p.tables[0].blockedSince = time.Now().Add(-2 * blockedLimit)
 		if f.publishes(p, ""); !strings.HasPrefix(cmp.Or(p.Status().Stale, new(problem.Problem)).What, "row 3 of") {
-			t.Errorf("a row that stays leased is reported as %q", p.Status().Stale)
+			t.Errorf("a row that stays leased is reported as %v", p.Status().Stale)
 		}
 		f.exec("UPDATE outbox SET locked_until = NOW() WHERE id = 3")
 		f.publishes(p, "3 6")
