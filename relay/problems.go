@@ -131,20 +131,19 @@ func (c *problemCollector) finish(st *Status) {
 	}
 
 	// List never returns nil, and gives every problem at least one step.
-	list := problem.List(st.Name, c.problems)
-	for i, p := range list {
+	st.Problems, st.Warnings = problem.List(st.Name, c.problems), problem.Warnings(c.problems)
+	for i, p := range st.Problems {
 		// WithFix adds the fix commands that can resolve the problem, and hides the manual steps that they replace.
-		list[i] = p.WithFix(c.opts.withFlags)
+		st.Problems[i] = p.WithFix(c.opts.withFlags)
 		// WithAnswer suggests "fix --nothing-deleted", which would be wrong if rows are known to have been deleted.
 		if !c.earlyDeletes.In(p.Rows.Table, p.Rows.From) {
-			list[i] = list[i].WithAnswer(c.opts.withFlags)
+			st.Problems[i] = st.Problems[i].WithAnswer(c.opts.withFlags)
 		}
 	}
 
 	if st.Stall != nil {
-		c.addStallEffects(st.Stall, list)
+		c.addStallEffects(st.Stall, st.Problems)
 	}
-	st.SetProblems(list)
 
 	// If the problems include rows that are not in Kafka, qualify rewrites the audit's summary to say so.
 	if st.Audit != nil {

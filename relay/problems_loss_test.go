@@ -13,6 +13,7 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/mysql/lease"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/relay"
 )
@@ -24,7 +25,7 @@ func (g *rig) wantLosses(want ...loss.Reason) []relay.PossibleLoss {
 		g.t.Fatalf("the status has %v and %q, the store %v; want %v", st.PossibleLosses, st.Warnings, stored, want)
 	}
 	for i, reason := range want {
-		if st.PossibleLosses[i].Reason != reason || !strings.Contains(st.Warnings[i], "fix "+stored[i].ID) {
+		if st.PossibleLosses[i].Reason != reason || !strings.Contains(st.Warnings[i], "dismiss "+stored[i].ID) {
 			g.t.Errorf("the warning %q is not of the reason %s", st.Warnings[i], reason)
 		}
 	}
@@ -200,4 +201,15 @@ func TestAPurgeDuringItsSnapshotStartsAnotherOnlyForNewerTransactions(t *testing
 		}
 		g.mustStop()
 	})
+}
+
+func TestTheWarningOfALossPublishesItsRowsAndAGuessIsNoWarning(t *testing.T) {
+	t.Parallel()
+	warnings := problem.Warnings([]problem.Problem{
+		{Code: problem.TopicStalled, What: "stalled", Blocks: true}, {Code: problem.RowsFilled, What: "a guess"},
+		relay.DescribeLoss(loss.Loss{ID: "1", Reason: loss.Purged}, nil).Problem(),
+	})
+	if len(warnings) != 1 || !strings.Contains(warnings[0], "--repair") {
+		t.Errorf("the warnings are %q", warnings)
+	}
 }

@@ -13,7 +13,6 @@ import (
 	"outbox-relay/internal/kafka/hold"
 	"outbox-relay/internal/kafka/stall"
 	"outbox-relay/internal/problem"
-	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/support/spool"
 )
 
@@ -101,17 +100,5 @@ func TestThreeDeniedTopicsAreOneProblemWithOneCount(t *testing.T) {
 		if !p.Steps.Has(problem.Find) || shown.Has(problem.Find) == acceptedBefore {
 			t.Errorf("accepted before: %t; the trace command is misplaced in %+v", acceptedBefore, p.Steps)
 		}
-	}
-}
-
-func TestWarningsAreTheProblemsThatDoNotBlock(t *testing.T) {
-	t.Parallel()
-	var st Status
-	st.SetProblems([]problem.Problem{
-		{Code: problem.TopicStalled, What: "stalled", Blocks: true},
-		DescribeLoss(loss.Loss{ID: "1", Reason: loss.Purged}, nil).Problem(),
-	})
-	if len(st.Problems) != 2 || len(st.Warnings) != 1 || !strings.Contains(st.Warnings[0], "--repair") {
-		t.Errorf("the warnings are %q, of %d problems", st.Warnings, len(st.Problems))
 	}
 }

@@ -9,7 +9,6 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/cleanup"
 	"outbox-relay/internal/problem"
-	"outbox-relay/internal/support/quote"
 )
 
 // Status is the state of a relay. It is the body of /status, and /readyz and the gauges are derived from it.
@@ -21,7 +20,7 @@ type Status struct {
 	// Version is that of the running program. The HTTP server fills it in.
 	Version string `json:"version,omitempty"`
 	// Problems has everything that needs an operator, each cause once. It is nil, and not empty, while none is known
-	// but Checking is not empty. Set it with SetProblems.
+	// but Checking is not empty.
 	Problems []problem.Problem `json:"problems"`
 	// Checking has the codes of the problems that the relay is still checking for, which Problems may therefore omit.
 	Checking []problem.Code `json:"checking,omitempty"`
@@ -51,7 +50,7 @@ type Status struct {
 
 	// Halt has the parts of Halted as fields.
 	Halt *HaltStatus `json:"halt,omitempty"`
-	// Warnings has one line for each of the Problems that does not block publishing, with the steps that people see.
+	// Warnings repeats some of the problems as text; see problem.Warnings.
 	Warnings []string `json:"warnings,omitempty"`
 	// PossibleLosses has the details of those Problems that are possible losses.
 	PossibleLosses []PossibleLoss `json:"possible_losses,omitempty"`
@@ -210,17 +209,6 @@ func (r *Relay) Status() Status {
 		st.Problems = nil
 	}
 	return st
-}
-
-// SetProblems sets Problems, and derives Warnings from them.
-func (s *Status) SetProblems(list []problem.Problem) {
-	s.Problems, s.Warnings = list, nil
-	for _, p := range list {
-		if !p.Blocks {
-			p.Steps = p.Steps.Shown()
-			s.Warnings = append(s.Warnings, quote.Terminal(p.Line()))
-		}
-	}
 }
 
 // describe fills in the fields that only an active instance has.

@@ -176,6 +176,12 @@ func (r *Runner) Status() relay.Status {
 	if overlaps := r.overlaps.Load(); overlaps != nil {
 		more = append(more, *overlaps...)
 	}
+	var misfits []problem.Problem
+	if found := r.misfits.Load(); found != nil {
+		misfits = *found
+	}
+	s.Warnings = slices.Concat(s.Warnings, problem.Warnings(more), problem.Warnings(misfits))
+
 	more = append(more, r.awaitedRenames()...)
 	if failure := r.reloadError.Load(); failure != nil {
 		reason := failure.Line()
@@ -183,10 +189,8 @@ func (r *Runner) Status() relay.Status {
 		more = append(more, report.ReloadFailed(failure.What, failure.Steps...))
 	}
 
-	if misfits := r.misfits.Load(); misfits != nil && len(*misfits) > 0 {
-		s.SetProblems(problem.List(s.Name, withMisfits(slices.Concat(s.Problems, more), *misfits)))
-	} else if len(more) > 0 {
-		s.SetProblems(problem.List(s.Name, slices.Concat(s.Problems, more)))
+	if len(more)+len(misfits) > 0 {
+		s.Problems = problem.List(s.Name, withMisfits(slices.Concat(s.Problems, more), misfits))
 	}
 
 	// The reload may yet fail, so the status must not say that there are no problems.

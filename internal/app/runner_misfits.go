@@ -77,7 +77,7 @@ func withMisfits(listed, misfits []problem.Problem) []problem.Problem {
 	at := slices.IndexFunc(listed, func(p problem.Problem) bool {
 		return p.Code == problem.Halted && p.Reason == reasonColumns
 	})
-	if at < 0 {
+	if at < 0 || len(misfits) == 0 {
 		return slices.Concat(listed, misfits)
 	}
 

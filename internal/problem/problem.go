@@ -101,6 +101,21 @@ func Lines(problems []Problem) []string {
 	return lines
 }
 
+// warningCodes are the codes that the status field warnings repeats. Scripts raise an alarm for any line in that field,
+// so the field has no problem that is only a guess, such as RowsFilled.
+var warningCodes = []Code{
+	PublishingStuck, StandbyUnfit, TableFailing, PossibleLoss, RowsUpdated, AuditUnknown, AuditFailing, MarkingFailing,
+	RetentionFailing, SourceWarning, KafkaWarning, RuleWarning,
+}
+
+// Warnings returns the lines for the status field warnings. It takes the problems before [List] has merged them,
+// because a line has no effects.
+func Warnings(found []Problem) []string {
+	return Lines(slices.DeleteFunc(slices.Clone(found), func(p Problem) bool {
+		return !slices.Contains(warningCodes, p.Code)
+	}))
+}
+
 // After returns p with words prepended to What.
 func (p Problem) After(words string) Problem {
 	p.What = words + p.What

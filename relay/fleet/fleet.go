@@ -177,7 +177,7 @@ func (m *Member) Status() relay.Status {
 		restarting.Blocks = true
 		// The failed relay's last status may list other reasons why nothing is published. The failure replaces those.
 		others := slices.DeleteFunc(slices.Clone(s.Problems), func(p problem.Problem) bool { return p.Blocks })
-		s.SetProblems(problem.List(s.Name, append(others, restarting)))
+		s.Problems = problem.List(s.Name, append(others, restarting))
 	}
 	return s
 }

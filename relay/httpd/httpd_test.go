@@ -83,7 +83,7 @@ func notReady() relay.Status {
 	s := active
 	s.Ready, s.Cause, s.Reason = false, relay.CauseTopic, "topic <orders> does not exist"
 	s.Sink.Stalled = []string{s.Reason}
-	s.SetProblems(problem.List(s.Name, []problem.Problem{{Code: problem.TopicStalled, What: s.Reason, Blocks: true}}))
+	s.Problems = problem.List(s.Name, []problem.Problem{{Code: problem.TopicStalled, What: s.Reason, Blocks: true}})
 	return s
 }
 
@@ -202,7 +202,7 @@ func TestAReadyRelayShowsFailedRowsAndAFailedReload(t *testing.T) {
 	source := prometheus.Labels{"source": active.Name}
 	for failures := range 2 {
 		s := active
-		s.SetProblems(slices.Repeat([]problem.Problem{report.ReloadFailed("limitz: unknown key")}, failures))
+		s.Problems = slices.Repeat([]problem.Problem{report.ReloadFailed("limitz: unknown key")}, failures)
 		_, body := ask(t, http.MethodGet, start(t, s,
 			gauge("pending_rows", source, 0), gauge("failed_rows", source, failures), gauge("poison_total", source, failures)))
 		for _, text := range []string{
@@ -276,7 +276,7 @@ func TestOnlyTheTokenRevealsTheReasonOrPauses(t *testing.T) {
 func TestManyWarningsDoNotFloodThePage(t *testing.T) {
 	t.Parallel()
 	s := active
-	s.SetProblems(slices.Repeat([]problem.Problem{problem.New(problem.RuleWarning, "no such table")}, 100))
+	s.Problems = slices.Repeat([]problem.Problem{problem.New(problem.RuleWarning, "no such table")}, 100)
 	_, body := ask(t, http.MethodGet, start(t, s)+"/")
 	if strings.Count(body, "No such table.") != 5 || !strings.Contains(body, "and 95 more") {
 		t.Errorf("got %s", body)

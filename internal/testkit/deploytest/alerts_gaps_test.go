@@ -86,13 +86,16 @@ func gapsThatEndNothing() (tests []tree) {
 	}
 	return append(tests,
 		ofStandby.test(series{`ready pod="b"`: zero}, "NotReady", 3),
-		gap{from: 71, minutes: 15}.test(series{listed(problem.RowsSkipped): one}, "PoisonRows", 17))
+		gap{from: 71, minutes: 15}.test(series{
+			listed(problem.RowsSkipped): one, why(problem.RowsSkipped, "null"): one,
+		}, "PoisonRows", 17))
 }
 
 func gapsThatStartNothing() []tree {
 	oldCounters := series{
 		"given_up_transactions_total": one, "ignored_statement_writes_total": one, "skipped_xa_commits_total": one,
 		"mark_abandoned_total": one, "skips_total": one, listed(problem.DeadLetters): "0x30 1x39",
+		why(problem.DeadLetters, "null"): "_x31 1x39",
 	}
 	short := gap{from: 71, minutes: 3}
 	ofActive := gap{71, 2, func(key string) bool { return !strings.Contains(key, `pod="b"`) }}

@@ -273,7 +273,7 @@ func TestARefusedLoginIsOneProblemInEachMode(t *testing.T) {
 				if len(st.Problems) > 1 {
 					t.Fatalf("the problems are %+v", st.Problems)
 				}
-				return len(st.Problems) == 1 && len(st.Problems[0].Effects) > 1
+				return len(st.Warnings) > 1
 			})
 			s.reports("source.password_file")
 			s.showScreen()
