@@ -99,7 +99,7 @@ func (s *retryState) deferIfUnhealthy(server *Server, report *servercheck.Report
 		if other < own {
 			better = true
 		}
-		if !s.rotation.Rotation.Has(address) { // its host name has stopped resolving to this IP address
+		if !s.rotation.Has(address) { // its host name has stopped resolving to this IP address
 			delete(s.fallbacks, address)
 		}
 	}

@@ -87,7 +87,7 @@ type Options struct {
 	// PeekCheckpoint returns the error that loading the checkpoint would, without locking or fencing. If it is set, a
 	// standby without a checkpoint is not ready, and halts at a takeover instead of calling FirstPosition.
 	PeekCheckpoint func(ctx context.Context) error
-	// AfterPublish marks or deletes published rows. nil leaves the rows alone.
+	// AfterPublish marks or deletes published rows. If it is nil, the rows are left alone.
 	AfterPublish *afterpublish.Options
 	// OpenPoller replaces OpenSource in poll mode.
 	OpenPoller func(hooks pendingrows.Hooks, reg prometheus.Registerer) (*pendingrows.Poller, error)
@@ -112,14 +112,13 @@ type Options struct {
 	FirstServers func() json.RawMessage
 	// Omitted returns the possible loss that starting at FirstPosition means, or nil. It may be nil.
 	Omitted func(ctx context.Context) *loss.Loss
-	// Review returns the problem of a start from c if Kafka is ahead of it, or
-	// nil. first says that the store had no checkpoint. It may block for seconds, and may be nil.
+	// Review returns the problem of a start from c if Kafka is ahead of it, or nil. first says that the store had no
+	// checkpoint. It may block for seconds, and may be nil.
 	Review func(ctx context.Context, c *checkpoint.Checkpoint, first bool) *problem.Problem
-	// ReviewIDs returns the problem of a row whose id is not above the highest
-	// one before it, or nil if no restart of MySQL 5.7 explains that. It may block for seconds, and may be nil.
+	// ReviewIDs returns the problem of a row whose id is not above the highest one before it, or nil if no restart of
+	// MySQL 5.7 explains that. It may block for seconds, and may be nil.
 	ReviewIDs func(ctx context.Context, table string, before, row checkpoint.HighestID) *problem.Problem
-	// RaiseIDs returns the step that makes next the lowest id of a table's new
-	// rows. It may be nil.
+	// RaiseIDs returns the step that makes next the lowest id of a table's new rows. It may be nil.
 	RaiseIDs func(table string, next uint64) problem.Step
 	// TopicIDs keeps Checkpoint.TopicIDs for the sink. It may be nil.
 	TopicIDs interface {
@@ -132,8 +131,8 @@ type Options struct {
 	// KafkaCluster returns the id of the cluster that the sink publishes to, or "" until it has connected. The
 	// checkpoint keeps it, and a change is a possible loss. It must not block, and may be nil.
 	KafkaCluster func() string
-	// NewAuditor returns the audit of a session. state is Checkpoint.Audit. If it
-	// is nil, nothing is audited and checkpoints lose that field.
+	// NewAuditor returns the audit of a session. state is Checkpoint.Audit. If it is nil, nothing is audited and
+	// checkpoints lose that field.
 	NewAuditor func(state json.RawMessage, hooks AuditHooks) Auditor
 	// Isolation lets other topics flow while some are stalled. If nil, all stop once the in-flight buffer is full.
 	Isolation *Isolation
@@ -147,8 +146,7 @@ type Options struct {
 	CheckInterval time.Duration
 	// Origin is the Checkpoint.Origin of a first start.
 	Origin string
-	// RuleHistory keeps Checkpoint.RuleHistory. If it is nil, checkpoints lose that
-	// field.
+	// RuleHistory keeps Checkpoint.RuleHistory. If it is nil, checkpoints lose that field.
 	RuleHistory *rulehistory.Options
 	// Updates says which updates of rows are warned of. It may be zero.
 	Updates rowdiff.Options
