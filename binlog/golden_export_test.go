@@ -10,6 +10,7 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/binlog/internal/rowbuf"
 	"outbox-relay/binlog/internal/wire"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/servercheck"
 )
 
@@ -30,7 +31,7 @@ type GoldenHalt struct {
 // GoldenHalts returns the halts of a Reader that has read some transactions from s, and is in the next one.
 func GoldenHalts(s *Server, read, next *gtid.Set, commitMicros int64) []GoldenHalt {
 	r := &Reader{opts: Options{SpoolDir: "/var/lib/outbox-relay"}}
-	r.dump.conn, r.dump.file, r.dump.pos, r.retry.corrupt = new(Conn), "binlog.000042", 81_920, 3
+	r.dump.conn, r.dump.file, r.dump.pos, r.retry.corrupt = &Conn{new(mysqlconn.Conn)}, "binlog.000042", 81_920, 3
 	r.current.open, r.current.commitMicros = true, commitMicros
 	r.current.gtid, _ = gtid.Parse(s.UUID.String() + ":5001")
 	r.gtids.seen, r.gtids.location.Server = read, gtid.UUID{0x7a, 0x1c}
