@@ -44,6 +44,8 @@ type problemCollector struct {
 
 	stallEffect string        // a phrase that says how a stall affects the other topics
 	stallSteps  problem.Steps // if the spool is full or failing, the steps that let the other topics continue
+	// stallWarning has that trouble of the spool as a problem, for Status.Warnings.
+	stallWarning []problem.Problem
 	// previouslyWrittenTopics are the stalled topics for which Kafka has acknowledged records before.
 	previouslyWrittenTopics []string
 	waitingTopics           map[string]hold.TopicReport // by name
@@ -79,7 +81,7 @@ func (c *problemCollector) add(problems ...problem.Problem) {
 // entry of its own: addStallEffects shows its text and steps as part of the stall.
 func (c *problemCollector) setStallEffect(p problem.Problem) {
 	p = c.withoutUnsafeSteps(p)
-	c.stallEffect, c.stallSteps = p.What, p.Steps
+	c.stallEffect, c.stallSteps, c.stallWarning = p.What, p.Steps, []problem.Problem{p}
 }
 
 // setReadiness takes the reasons why the instance is not ready. It sets st.Cause and st.Reason from the halt, if there
@@ -131,7 +133,8 @@ func (c *problemCollector) finish(st *Status) {
 	}
 
 	// List never returns nil, and gives every problem at least one step.
-	st.Problems, st.Warnings = problem.List(st.Name, c.problems), problem.Warnings(c.problems)
+	st.Problems = problem.List(st.Name, c.problems)
+	st.Warnings = slices.Concat(problem.Warnings(c.problems), problem.Lines(c.stallWarning))
 	for i, p := range st.Problems {
 		// WithFix adds the fix commands that can resolve the problem, and hides the manual steps that they replace.
 		st.Problems[i] = p.WithFix(c.opts.withFlags)
