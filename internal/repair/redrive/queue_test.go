@@ -193,18 +193,23 @@ func TestStateOfOlderReleasesOpens(t *testing.T) {
 
 func TestFailedDiscardChangesNothing(t *testing.T) {
 	t.Parallel()
-	f := newFixture(t, strings.Repeat("pu", 2000))
+	const pairs = 30_000
+	f := newFixture(t, strings.Repeat("pu", pairs))
+	// Only states that alternate at random are too large for the consumer group's metadata.
+	random := rand.New(rand.NewPCG(1, 2))
 	var tooMany []int
-	for i := 1; i < 2000; i++ { // the first one waits
-		tooMany = append(tooMany, 2*i)
+	for i := 1; i < pairs; i++ { // the first one waits
+		if random.IntN(2) == 0 {
+			tooMany = append(tooMany, 2*i)
+		}
 	}
-	for _, offsets := range [][]int{{0, 4000}, tooMany} {
+	for _, offsets := range [][]int{{0, 2 * pairs}, tooMany} {
 		if err := f.discard(offsets...); err == nil || f.states() != f.kinds {
 			t.Fatalf("discarding %d dead letters: %v", len(offsets), err)
 		}
 	}
 	f.must(f.discard())
-	if got := f.states(); got != strings.Repeat("p-", 2000) {
+	if got := f.states(); got != strings.Repeat("p-", pairs) {
 		t.Errorf("after discarding the unpublishable ones: %.40s", got)
 	}
 }
