@@ -68,7 +68,7 @@ func TestUnavailableRowHoldsBackOnlyItsKey(t *testing.T) {
 		f.exec("UPDATE outbox SET locked_until = NOW() WHERE id = 3")
 		f.publishes(p, "3 6")
 		_, caughtUp = p.CaughtUp()
-		f.equal([]any{p.Held(), caughtUp, p.Status().Stale}, "[2 true ]")
+		f.equal([]any{p.Held(), caughtUp, p.Status().Stale}, "[2 true <nil>]")
 		f.exec("UPDATE outbox SET available_at = NOW() WHERE id = 4")
 		f.must(p.scan(f.ctx, p.tables[0]))
 		f.equal(p.Held(), "2") // due but not claimed, so a switch to binlog mode would leave them behind
