@@ -92,7 +92,7 @@ func TestATrickleOfRowsCostsTheServerLittle(t *testing.T) {
 	waitStatus(t, r, "the first row is saved", saved)
 	before, began := s.binlogSize(), time.Now()
 	s.record(func() {
-		for range 30 {
+		for range 60 { // a whole period of the audit, whose saves would weigh too much in a shorter time
 			s.add("order", "next")
 			time.Sleep(time.Second)
 		}
