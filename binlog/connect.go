@@ -126,7 +126,7 @@ func (r *Reader) connectTo(ctx context.Context, l mysqlconn.Login) error {
 			r.setStatus(func(s *Status) { s.Warnings = append(slices.Clip(s.Warnings), warningArchive) })
 		}
 	} else {
-		r.dump.packets = wire.NewPackets(c.Conn.Conn.Conn, r.buf.size, r.beforeRead)
+		r.dump.packets = wire.NewPackets(c.Stream(), r.buf.size, r.beforeRead)
 		if m != nil {
 			r.startMonitor(ctx, m)
 		}

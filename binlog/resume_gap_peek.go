@@ -80,7 +80,7 @@ func readShortDump(
 	}
 
 	// Read from the socket below the MySQL client. The callback runs before each read that may block, and is not needed.
-	stream := wire.NewPackets(c.Conn.Conn.Conn, probeBufferSize, func() {})
+	stream := wire.NewPackets(c.Stream(), probeBufferSize, func() {})
 	stream.Timeout = firstReadTimeout
 	for ev := new(wire.Event); err == nil; {
 		err = stream.Next(ev)

@@ -254,7 +254,7 @@ func (p *commitTimeProbe) commitTime(n int64) (int64, error) {
 		return 0, err
 	}
 
-	stream := wire.NewPackets(c.Conn.Conn.Conn, probeBufferSize, func() {})
+	stream := wire.NewPackets(c.Stream(), probeBufferSize, func() {})
 	stream.Timeout = firstReadTimeout
 	micros, err := readCommitTime(stream, id, padding, id.UUID == p.server.UUID)
 

@@ -199,7 +199,7 @@ func TestOnlyTCPIsWaitedFor(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if c := newCoalescer(plain.Conn.Conn.Conn); c.conn == nil {
+	if c := newCoalescer(plain.Stream()); c.conn == nil {
 		t.Error("a connection whose login was watched is not waited for")
 	}
 }

@@ -86,6 +86,9 @@ func (c *Conn) Login() Login { return c.login }
 // Socket returns the connection below TLS. Any goroutine may close it or set its deadline.
 func (c *Conn) Socket() net.Conn { return c.net }
 
+// Stream returns the connection on which the packets travel, above TLS, for a caller that reads them itself.
+func (c *Conn) Stream() net.Conn { return c.Conn.Conn.Conn }
+
 // Rows runs a statement and returns all its rows as text, with "" for NULL. It waits at most timeout. The whole result
 // is held in memory, so it should be small.
 func (c *Conn) Rows(ctx context.Context, timeout time.Duration, statement string) ([][]string, error) {

@@ -55,7 +55,7 @@ func (c *Conn) selectOnce(ctx context.Context, timeout time.Duration, statement 
 		return nil, c.ended(ctx, err)
 	}
 	if c.rows == nil {
-		c.rows = bufio.NewReaderSize(c.Conn.Conn.Conn, 64<<10)
+		c.rows = bufio.NewReaderSize(c.Stream(), 64<<10)
 	}
 	r := &Result{c: c, ctx: ctx, r: c.rows, timeout: timeout}
 	if err := r.begin(strings.Contains(capabilities, "|CLIENT_DEPRECATE_EOF|")); err != nil {
