@@ -42,10 +42,9 @@ type problemCollector struct {
 	// has been read, but the checkpoint stays in the snapshot for as long as one of those rows waits for its topic.
 	checkpointInSnapshot bool
 
-	stallEffect string        // a phrase that says how a stall affects the other topics
-	stallSteps  problem.Steps // if the spool is full or failing, the steps that let the other topics continue
-	// stallWarning has that trouble of the spool as a problem, for Status.Warnings.
-	stallWarning []problem.Problem
+	stallEffect string // a phrase that says how a stall affects the other topics
+	// spoolTrouble is set if the spool is full or failing. Its steps let the other topics continue.
+	spoolTrouble problem.Problem
 	// previouslyWrittenTopics are the stalled topics for which Kafka has acknowledged records before.
 	previouslyWrittenTopics []string
 	waitingTopics           map[string]hold.TopicReport // by name
@@ -80,8 +79,7 @@ func (c *problemCollector) add(problems ...problem.Problem) {
 // setStallEffect takes a problem p which says that the spool is full or failing. In the list of problems, p gets no
 // entry of its own: addStallEffects shows its text and steps as part of the stall.
 func (c *problemCollector) setStallEffect(p problem.Problem) {
-	p = c.withoutUnsafeSteps(p)
-	c.stallEffect, c.stallSteps, c.stallWarning = p.What, p.Steps, []problem.Problem{p}
+	c.stallEffect, c.spoolTrouble = p.What, c.withoutUnsafeSteps(p)
 }
 
 // setReadiness takes the reasons why the instance is not ready. It sets st.Cause and st.Reason from the halt, if there
@@ -132,9 +130,13 @@ func (c *problemCollector) finish(st *Status) {
 		c.addWaitingRows(st)
 	}
 
+	st.Warnings = problem.Warnings(c.problems)
+	if c.spoolTrouble.What != "" {
+		st.Warnings = append(st.Warnings, quote.Terminal(c.spoolTrouble.Line()))
+	}
+
 	// List never returns nil, and gives every problem at least one step.
 	st.Problems = problem.List(st.Name, c.problems)
-	st.Warnings = slices.Concat(problem.Warnings(c.problems), problem.Lines(c.stallWarning))
 	for i, p := range st.Problems {
 		// WithFix adds the fix commands that can resolve the problem, and hides the manual steps that they replace.
 		st.Problems[i] = p.WithFix(c.opts.withFlags)
@@ -256,14 +258,14 @@ func (c *problemCollector) addStallEffects(stall *StallStatus, list []problem.Pr
 			"MySQL keeps the binlog of the waiting rows for another "+quote.Span(wholeSeconds(*stall.HeadroomSeconds)))
 	}
 
-	// Insert the steps for the spool before the final steps that discard rows. The first of stallSteps is "resolve the
+	// Insert the steps for the spool before the final steps that discard rows. The first of those steps is "resolve the
 	// stall", which p already covers.
 	last := len(p.Steps)
 	for last > 0 && p.Steps[last-1].Kind == problem.GiveUp {
 		last--
 	}
-	if len(c.stallSteps) > 1 {
-		p.Steps = slices.Insert(slices.Clone(p.Steps), last, c.stallSteps[1:]...)
+	if len(c.spoolTrouble.Steps) > 1 {
+		p.Steps = slices.Insert(slices.Clone(p.Steps), last, c.spoolTrouble.Steps[1:]...)
 	}
 }
 
