@@ -14,10 +14,10 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/kafka/hold"
-	"outbox-relay/internal/problem/stored"
 	"outbox-relay/internal/resume"
+	"outbox-relay/internal/status/stored"
 	"outbox-relay/internal/table/rulehistory"
+	"outbox-relay/relay/hold"
 )
 
 // A restart reads only what comes after the stored position, so that position must never be past a row that is still

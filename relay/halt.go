@@ -14,10 +14,10 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/snapshot"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/router"
-	"outbox-relay/snapshot"
 )
 
 // When the relay cannot continue without leaving out a row, it "halts": it stops reading, and normally stays up so that

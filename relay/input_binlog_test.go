@@ -7,7 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/kafka/hold"
+	"outbox-relay/relay/hold"
 	"outbox-relay/router"
 )
 

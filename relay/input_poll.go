@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/kafka/hold"
 	"outbox-relay/internal/table/pendingrows"
+	"outbox-relay/relay/hold"
 )
 
 // pollInput reads the rows that a poller claims, and reports their outcomes to it. Each row is a tracker entry of its

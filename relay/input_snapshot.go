@@ -19,9 +19,9 @@ import (
 	"outbox-relay/binlog/value"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/snapshot"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
-	"outbox-relay/snapshot"
 )
 
 // snapshotInput reads the existing rows of the tables from a RowSource. Each batch is one tracker entry, which carries

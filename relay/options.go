@@ -16,12 +16,12 @@ import (
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/snapshot"
 	"outbox-relay/internal/table/pendingrows"
 	"outbox-relay/internal/table/rowdiff"
 	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/internal/wiring"
 	"outbox-relay/router"
-	"outbox-relay/snapshot"
 )
 
 // Options configure a Relay. Name, Router, OpenStore, Lease, FirstPosition, OpenSource (or OpenPoller), OpenSink, the

@@ -6,10 +6,10 @@ import (
 	"slices"
 	"time"
 
-	"outbox-relay/internal/kafka/hold"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/support/quote"
+	"outbox-relay/relay/hold"
 )
 
 // Relay.Status reports what is wrong as one list of problems. Many components contribute to that list, and some advice

@@ -12,11 +12,11 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/kafka/hold"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/quote"
+	"outbox-relay/relay/hold"
 )
 
 // MySQL purges old binlogs whether or not the relay has read them. If it purges the binlog at the checkpoint's

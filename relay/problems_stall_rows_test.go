@@ -6,10 +6,10 @@ import (
 	"strings"
 	"testing"
 
-	"outbox-relay/internal/kafka/hold"
 	"outbox-relay/internal/kafka/stall"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/wiring"
+	"outbox-relay/relay/hold"
 )
 
 type writtenNames struct {

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/problem/stored"
+	"outbox-relay/internal/status/stored"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/quote"
 )

@@ -10,10 +10,10 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/kafka/admin"
-	"outbox-relay/internal/kafka/hold"
 	"outbox-relay/internal/kafka/stall"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/spool"
+	"outbox-relay/relay/hold"
 )
 
 func TestNoStepRestartsARelayThatHasTheOnlyCopy(t *testing.T) {

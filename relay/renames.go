@@ -11,7 +11,7 @@ import (
 	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/ddl"
 	"outbox-relay/internal/problem/loss"
-	"outbox-relay/internal/problem/stored"
+	"outbox-relay/internal/status/stored"
 	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/router"
 )

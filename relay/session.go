@@ -17,12 +17,12 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/cleanup"
 	"outbox-relay/internal/cleanup/afterpublish"
-	"outbox-relay/internal/kafka/hold"
 	"outbox-relay/internal/poisonrows"
 	"outbox-relay/internal/problem/loss"
-	"outbox-relay/internal/problem/stored"
+	"outbox-relay/internal/status/stored"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
+	"outbox-relay/relay/hold"
 )
 
 // session is one period of publishing. It runs an input, a sink and a saver from one loaded checkpoint, until a stop, a

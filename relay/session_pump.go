@@ -10,9 +10,9 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/kafka/hold"
 	"outbox-relay/internal/poisonrows"
 	"outbox-relay/internal/problem"
+	"outbox-relay/relay/hold"
 	"outbox-relay/router"
 )
 

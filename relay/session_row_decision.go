@@ -8,8 +8,8 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/kafka/hold"
 	"outbox-relay/internal/poisonrows"
+	"outbox-relay/relay/hold"
 	"outbox-relay/router"
 )
 

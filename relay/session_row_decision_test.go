@@ -14,8 +14,8 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/kafka/hold"
 	"outbox-relay/internal/poisonrows"
+	"outbox-relay/relay/hold"
 	"outbox-relay/router"
 )
 

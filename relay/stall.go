@@ -9,9 +9,9 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/kafka/hold"
 	"outbox-relay/internal/kafka/stall"
 	"outbox-relay/internal/problem/loss"
+	"outbox-relay/relay/hold"
 )
 
 // A topic is stalled when Kafka accepts no records for it, for example because the topic does not exist. Those records

@@ -7,11 +7,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	"outbox-relay/internal/kafka/hold"
 	"outbox-relay/internal/kafka/stall"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/spool"
+	"outbox-relay/relay/hold"
 	"outbox-relay/router"
 )
 

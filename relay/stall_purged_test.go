@@ -8,9 +8,9 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/kafka/hold"
 	"outbox-relay/internal/kafka/stall"
 	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/relay/hold"
 )
 
 // stalledSink reports its topics as stalled.

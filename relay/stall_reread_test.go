@@ -6,7 +6,7 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/kafka/hold"
+	"outbox-relay/relay/hold"
 	"outbox-relay/router"
 )
 

@@ -11,9 +11,9 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/kafka/hold"
 	"outbox-relay/internal/poisonrows"
 	"outbox-relay/internal/support/quote"
+	"outbox-relay/relay/hold"
 	"outbox-relay/router"
 )
 

@@ -12,9 +12,9 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/cleanup/afterpublish"
-	"outbox-relay/internal/kafka/hold"
 	"outbox-relay/internal/kafka/stall"
 	"outbox-relay/internal/support/quote"
+	"outbox-relay/relay/hold"
 	"outbox-relay/router"
 )
 

@@ -10,11 +10,11 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"outbox-relay/internal/kafka/hold"
 	"outbox-relay/internal/kafka/stall"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/support/spool"
+	"outbox-relay/relay/hold"
 )
 
 // When a topic stalls, the operator needs to know how many rows are waiting, whether the other topics are still being

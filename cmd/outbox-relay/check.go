@@ -16,9 +16,9 @@ import (
 	"outbox-relay/internal/app"
 	"outbox-relay/internal/app/check"
 	"outbox-relay/internal/app/operate"
+	"outbox-relay/internal/app/preflight"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/support/quote"
-	"outbox-relay/relay/preflight"
 )
 
 func (a *cli) checkCommand() *cobra.Command {

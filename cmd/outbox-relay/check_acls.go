@@ -8,9 +8,9 @@ import (
 
 	"outbox-relay/config"
 	"outbox-relay/internal/app/check"
+	"outbox-relay/internal/app/preflight"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/kafka/admin"
-	"outbox-relay/relay/preflight"
 )
 
 // checkACLs prints a script that adds the missing ACLs. Standard output has nothing else, so that a shell can read it.

@@ -7,8 +7,8 @@ import (
 	"strings"
 
 	"outbox-relay/config"
+	"outbox-relay/internal/app/preflight"
 	"outbox-relay/internal/problem/checks"
-	"outbox-relay/relay/preflight"
 )
 
 // checkHTTP returns what would keep a run from starting its HTTP server.

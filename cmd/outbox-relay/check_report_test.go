@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"outbox-relay/relay/preflight"
+	"outbox-relay/internal/app/preflight"
 )
 
 func TestCheckReportEscapesControlCharacters(t *testing.T) {

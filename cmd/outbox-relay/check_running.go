@@ -4,11 +4,11 @@ import (
 	"slices"
 
 	"outbox-relay/config"
+	"outbox-relay/internal/app/preflight"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/checks"
 	"outbox-relay/relay"
-	"outbox-relay/relay/preflight"
 )
 
 // checkRunning names what keeps the running relay from publishing. Only that relay knows the rows that it has met.

@@ -9,9 +9,9 @@ import (
 	"unicode/utf8"
 
 	"outbox-relay/internal/app/check"
+	"outbox-relay/internal/app/preflight"
 	"outbox-relay/internal/problem/display"
 	"outbox-relay/internal/support/quote"
-	"outbox-relay/relay/preflight"
 )
 
 const screenWidth = 120

@@ -19,7 +19,7 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/app/edit"
 	"outbox-relay/internal/app/setup"
-	"outbox-relay/internal/problem/stored"
+	"outbox-relay/internal/status/stored"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/support/timearg"
 )

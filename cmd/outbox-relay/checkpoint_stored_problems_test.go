@@ -14,7 +14,7 @@ import (
 	"outbox-relay/internal/app/edit"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/rowlist"
-	"outbox-relay/internal/problem/stored"
+	"outbox-relay/internal/status/stored"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/relay"
 )

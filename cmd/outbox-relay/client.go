@@ -16,9 +16,9 @@ import (
 	"time"
 
 	"outbox-relay/config"
+	"outbox-relay/internal/app/httpd"
 	"outbox-relay/internal/support/controltoken"
 	"outbox-relay/relay"
-	"outbox-relay/relay/httpd"
 )
 
 // statusTimeout is how long a relay has to respond. It is shorter than a container's health check waits.

@@ -13,10 +13,10 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/adopt/production"
 	"outbox-relay/internal/app/check"
+	"outbox-relay/internal/app/preflight"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/kafka/admin"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay/preflight"
 )
 
 func loadText(t *testing.T, text string, sets ...string) *config.Config {

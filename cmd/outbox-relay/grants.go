@@ -8,9 +8,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"outbox-relay/config"
+	"outbox-relay/internal/app/preflight"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/kafka/admin"
-	"outbox-relay/relay/preflight"
 )
 
 func (a *cli) grantsCommand() *cobra.Command {

@@ -6,10 +6,10 @@ import (
 	"strings"
 
 	"outbox-relay/config"
+	"outbox-relay/internal/app/preflight"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/kafka/admin"
 	"outbox-relay/internal/support/quote"
-	"outbox-relay/relay/preflight"
 )
 
 // text returns the script of config grants. A client stops at the first statement that fails, so the optional ones come

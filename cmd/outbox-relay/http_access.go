@@ -13,9 +13,9 @@ import (
 	"sync"
 
 	"outbox-relay/config"
+	"outbox-relay/internal/app/httpd"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/support/textfile"
-	"outbox-relay/relay/httpd"
 )
 
 // httpOptions returns the server's options for the http section. Its files are read at each use, to allow renewal.

@@ -14,10 +14,10 @@ import (
 
 	"outbox-relay/config"
 	"outbox-relay/internal/app/operate"
+	"outbox-relay/internal/app/preflight"
 	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/support/quote"
-	"outbox-relay/relay/preflight"
 	"outbox-relay/router"
 )
 

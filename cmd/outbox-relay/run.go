@@ -21,6 +21,7 @@ import (
 
 	"outbox-relay/config"
 	"outbox-relay/internal/app"
+	"outbox-relay/internal/app/httpd"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/app/start"
 	"outbox-relay/internal/app/systemd"
@@ -28,7 +29,6 @@ import (
 	"outbox-relay/internal/support/async"
 	"outbox-relay/relay"
 	"outbox-relay/relay/fleet"
-	"outbox-relay/relay/httpd"
 )
 
 func (a *cli) runCommand() *cobra.Command {

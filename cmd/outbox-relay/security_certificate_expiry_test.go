@@ -12,8 +12,8 @@ import (
 
 	"github.com/IBM/sarama"
 
+	"outbox-relay/internal/app/preflight"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay/preflight"
 )
 
 // None of the three renewals closes a connection, and the relay is neither restarted nor reloaded.

@@ -13,8 +13,8 @@ import (
 
 	"github.com/IBM/sarama"
 
+	"outbox-relay/internal/app/preflight"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay/preflight"
 )
 
 // allow makes the account that config grants names for the site, and gives what it was allowed.

@@ -13,10 +13,10 @@ import (
 	"syscall"
 	"testing"
 
+	"outbox-relay/internal/app/httpd"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/relay"
-	"outbox-relay/relay/httpd"
 	"outbox-relay/relay/relaytest"
 )
 

@@ -10,8 +10,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"outbox-relay/internal/app/httpd"
 	"outbox-relay/relay"
-	"outbox-relay/relay/httpd"
 )
 
 // haltedRelay echoes the skip that reaches it.

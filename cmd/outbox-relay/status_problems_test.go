@@ -15,14 +15,14 @@ import (
 
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
+	"outbox-relay/internal/app/httpd"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/problem/rowlist"
-	"outbox-relay/internal/problem/stored"
+	"outbox-relay/internal/status/stored"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay"
-	"outbox-relay/relay/httpd"
 )
 
 const hostile = "x'; touch owned #<b>\x1b[2J\n$(id)"

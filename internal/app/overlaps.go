@@ -9,12 +9,12 @@ import (
 	"time"
 
 	"outbox-relay/config"
+	"outbox-relay/internal/app/preflight"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/internal/problem"
-	"outbox-relay/relay/preflight"
 	"outbox-relay/router"
 )
 

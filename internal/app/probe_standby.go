@@ -9,12 +9,12 @@ import (
 
 	"outbox-relay/config"
 	"outbox-relay/internal/app/check"
+	"outbox-relay/internal/app/preflight"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/checks"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay"
-	"outbox-relay/relay/preflight"
 	"outbox-relay/router"
 )
 

@@ -6,9 +6,9 @@ import (
 	"testing"
 
 	"outbox-relay/config"
+	"outbox-relay/internal/app/preflight"
 	"outbox-relay/internal/problem/checks"
 	"outbox-relay/relay"
-	"outbox-relay/relay/preflight"
 )
 
 func TestAStandbysCauseDoesNotDependOnDisplayedNames(t *testing.T) {

@@ -18,6 +18,7 @@ import (
 
 	"outbox-relay/config"
 	"outbox-relay/internal/app/check"
+	"outbox-relay/internal/app/preflight"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/mysql/lease"
 	"outbox-relay/internal/mysql/mysqlconn"
@@ -26,7 +27,6 @@ import (
 	"outbox-relay/internal/readback/audit"
 	"outbox-relay/internal/table/gaps"
 	"outbox-relay/relay"
-	"outbox-relay/relay/preflight"
 )
 
 var (

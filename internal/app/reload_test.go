@@ -12,11 +12,11 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"outbox-relay/config"
+	"outbox-relay/internal/app/preflight"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/checks"
 	"outbox-relay/relay"
-	"outbox-relay/relay/preflight"
 )
 
 func TestAFailingRuleDoesNotExcuseAnotherAtItsIndex(t *testing.T) {

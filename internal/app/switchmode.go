@@ -16,15 +16,15 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/app/check"
 	"outbox-relay/internal/app/edit"
+	"outbox-relay/internal/app/preflight"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/problem/checks"
-	"outbox-relay/internal/problem/stored"
 	"outbox-relay/internal/readback/audit"
+	"outbox-relay/internal/status/stored"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/table/pendingrows"
 	"outbox-relay/relay"
-	"outbox-relay/relay/preflight"
 )
 
 // What a switch to poll mode does with the rows that binlog mode has left pending.

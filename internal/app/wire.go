@@ -20,15 +20,15 @@ import (
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/app/start"
 	"outbox-relay/internal/cleanup"
-	"outbox-relay/internal/kafka/tracing"
 	"outbox-relay/internal/kafka/txn"
 	"outbox-relay/internal/mysql/lease"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/snapshot"
+	"outbox-relay/internal/tracing"
 	"outbox-relay/relay"
 	"outbox-relay/relay/kafkasink"
 	"outbox-relay/router"
-	"outbox-relay/snapshot"
 )
 
 // DrainTimeout is how long a stop waits for acknowledgements.

@@ -7,10 +7,10 @@ import (
 
 	"outbox-relay/config"
 	"outbox-relay/internal/app/setup"
-	"outbox-relay/internal/cleanup/sweep"
 	"outbox-relay/internal/deadletter/backlog"
 	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/readback/sweep"
 	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/table/pendingrows"
 	"outbox-relay/relay"

@@ -10,8 +10,8 @@ import (
 	"outbox-relay/internal/app/inspect"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/cleanup/afterpublish"
-	"outbox-relay/internal/cleanup/sweep"
 	"outbox-relay/internal/readback/outboxread"
+	"outbox-relay/internal/readback/sweep"
 	"outbox-relay/internal/readback/verify"
 	"outbox-relay/relay"
 )

@@ -12,8 +12,8 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/mysql/lease"
+	"outbox-relay/internal/sink/stdout"
 	"outbox-relay/relay"
-	"outbox-relay/relay/stdout"
 	"outbox-relay/router"
 )
 

@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"slices"
 
+	"outbox-relay/internal/app/preflight"
 	"outbox-relay/internal/problem/checks"
-	"outbox-relay/relay/preflight"
 )
 
 // MissingACLs returns the commands for the ACLs that the items have found missing, each once. It returns an error if

@@ -4,8 +4,8 @@ import (
 	"slices"
 	"testing"
 
+	"outbox-relay/internal/app/preflight"
 	"outbox-relay/internal/problem/checks"
-	"outbox-relay/relay/preflight"
 )
 
 func TestNoACLIsMissingOnlyIfKafkaWasAsked(t *testing.T) {

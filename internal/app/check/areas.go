@@ -1,9 +1,9 @@
 package check
 
 import (
+	"outbox-relay/internal/app/preflight"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/problem/checks"
-	"outbox-relay/relay/preflight"
 )
 
 // area is a heading of the report of check, and the part that its checks are about.

@@ -9,6 +9,7 @@ import (
 
 	"outbox-relay/config"
 	"outbox-relay/internal/app/inspect"
+	"outbox-relay/internal/app/preflight"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/kafka/admin"
 	"outbox-relay/internal/kafka/kafkaread"
@@ -18,7 +19,6 @@ import (
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/table/outbox"
 	"outbox-relay/relay"
-	"outbox-relay/relay/preflight"
 	"outbox-relay/router"
 )
 

@@ -4,8 +4,8 @@ import (
 	"slices"
 
 	"outbox-relay/config"
+	"outbox-relay/internal/app/preflight"
 	"outbox-relay/internal/problem/checks"
-	"outbox-relay/relay/preflight"
 )
 
 // failOnce marks as not checked the items that only repeat another's failure. Each area connects by itself, so one

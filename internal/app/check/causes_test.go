@@ -4,8 +4,8 @@ import (
 	"testing"
 
 	"outbox-relay/config"
+	"outbox-relay/internal/app/preflight"
 	"outbox-relay/internal/problem/checks"
-	"outbox-relay/relay/preflight"
 )
 
 func TestTheCheckpointFailsOnlyForACauseOfItsOwn(t *testing.T) {

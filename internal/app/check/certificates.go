@@ -6,10 +6,10 @@ import (
 	"slices"
 	"time"
 
+	"outbox-relay/internal/app/preflight"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/checks"
 	"outbox-relay/internal/support/certexpiry"
-	"outbox-relay/relay/preflight"
 )
 
 // checkCertificates returns a warning for each expiring certificate, the earliest first. If there is none, it returns

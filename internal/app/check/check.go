@@ -11,12 +11,12 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
 	"outbox-relay/internal/app/inspect"
+	"outbox-relay/internal/app/preflight"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/app/start"
 	"outbox-relay/internal/kafka/conn"
 	"outbox-relay/internal/problem/checks"
 	"outbox-relay/internal/table/pendingrows"
-	"outbox-relay/relay/preflight"
 	"outbox-relay/router"
 )
 

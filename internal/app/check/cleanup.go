@@ -11,6 +11,7 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
 	"outbox-relay/internal/app/inspect"
+	"outbox-relay/internal/app/preflight"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/cleanup/afterpublish"
 	"outbox-relay/internal/kafka/kafkaread"
@@ -23,7 +24,6 @@ import (
 	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/table/pendingrows"
 	"outbox-relay/internal/table/rulehistory"
-	"outbox-relay/relay/preflight"
 	"outbox-relay/router"
 )
 

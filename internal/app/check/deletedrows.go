@@ -9,11 +9,11 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
 	"outbox-relay/internal/app/inspect"
+	"outbox-relay/internal/app/preflight"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/checks"
 	"outbox-relay/internal/table/pendingrows"
-	"outbox-relay/relay/preflight"
 )
 
 // snapshotLookBack exceeds the time for which MySQL keeps binlogs by default.

@@ -9,10 +9,10 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/config"
 	"outbox-relay/internal/app/inspect"
+	"outbox-relay/internal/app/preflight"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/problem/checks"
 	"outbox-relay/internal/readback/outboxread"
-	"outbox-relay/relay/preflight"
 	"outbox-relay/router"
 )
 

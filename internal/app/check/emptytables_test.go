@@ -9,10 +9,10 @@ import (
 
 	"outbox-relay/config"
 	"outbox-relay/internal/adopt/production"
+	"outbox-relay/internal/app/preflight"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/problem/checks"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay/preflight"
 )
 
 //tier:long

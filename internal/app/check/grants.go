@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"outbox-relay/config"
+	"outbox-relay/internal/app/preflight"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
@@ -16,7 +17,6 @@ import (
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/checks"
 	"outbox-relay/internal/table/outbox"
-	"outbox-relay/relay/preflight"
 	"outbox-relay/router"
 )
 

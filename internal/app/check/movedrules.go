@@ -3,8 +3,8 @@ package check
 import (
 	"slices"
 
+	"outbox-relay/internal/app/preflight"
 	"outbox-relay/internal/problem/checks"
-	"outbox-relay/relay/preflight"
 	"outbox-relay/router"
 )
 

@@ -3,8 +3,8 @@ package check
 import (
 	"testing"
 
+	"outbox-relay/internal/app/preflight"
 	"outbox-relay/internal/problem/checks"
-	"outbox-relay/relay/preflight"
 )
 
 func TestOnlyThePreviousSourceOfAMovedRuleIsNoWarning(t *testing.T) {

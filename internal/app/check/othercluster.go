@@ -4,9 +4,9 @@ import (
 	"fmt"
 
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/app/preflight"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/checks"
-	"outbox-relay/relay/preflight"
 )
 
 // withClusterWarning adds a warning if the checkpoint, which may be nil, was saved for another Kafka cluster than id.

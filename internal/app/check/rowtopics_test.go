@@ -6,9 +6,9 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
+	"outbox-relay/internal/app/preflight"
 	"outbox-relay/internal/problem/checks"
 	"outbox-relay/internal/table/rowtopics"
-	"outbox-relay/relay/preflight"
 	"outbox-relay/router"
 )
 

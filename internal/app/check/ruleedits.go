@@ -10,6 +10,7 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/adopt/production"
 	"outbox-relay/internal/app/inspect"
+	"outbox-relay/internal/app/preflight"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/kafka/kafkaread"
 	"outbox-relay/internal/kafka/recordsize"
@@ -17,7 +18,6 @@ import (
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/table/gaps"
 	"outbox-relay/internal/table/rulehistory"
-	"outbox-relay/relay/preflight"
 	"outbox-relay/router"
 )
 

@@ -7,11 +7,11 @@ import (
 	"slices"
 
 	"outbox-relay/config"
+	"outbox-relay/internal/app/preflight"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/kafka/schemaregistry"
-	"outbox-relay/internal/kafka/tracing"
 	"outbox-relay/internal/problem/checks"
-	"outbox-relay/relay/preflight"
+	"outbox-relay/internal/tracing"
 	"outbox-relay/router"
 )
 

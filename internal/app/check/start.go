@@ -10,6 +10,7 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
+	"outbox-relay/internal/app/preflight"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/app/start"
 	"outbox-relay/internal/mysql/mysqlconn"
@@ -17,7 +18,6 @@ import (
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/checks"
 	"outbox-relay/internal/support/quote"
-	"outbox-relay/relay/preflight"
 )
 
 // checkName fails if the active relay of this name has neither the tables of cfg nor those of its checkpoint, which

@@ -15,7 +15,7 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/mysql/lease"
-	"outbox-relay/internal/problem/stored"
+	"outbox-relay/internal/status/stored"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/relay"
 )

@@ -13,8 +13,8 @@ import (
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/app/start"
 	"outbox-relay/internal/problem/loss"
-	"outbox-relay/internal/problem/stored"
 	"outbox-relay/internal/resume"
+	"outbox-relay/internal/status/stored"
 )
 
 // SetByOperator is the Instance of a checkpoint that no relay has saved since an operator set it.

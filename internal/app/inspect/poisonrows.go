@@ -10,7 +10,7 @@ import (
 	"outbox-relay/internal/kafka/kafkaread"
 	"outbox-relay/internal/kafka/recordsize"
 	"outbox-relay/internal/poisonrows"
-	"outbox-relay/internal/poisonrows/poisonread"
+	"outbox-relay/internal/repair/poisonread"
 	"outbox-relay/internal/table/rulehistory"
 )
 

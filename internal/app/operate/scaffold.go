@@ -13,10 +13,10 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/adopt/production"
 	"outbox-relay/internal/adopt/scaffold"
+	"outbox-relay/internal/app/preflight"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
-	"outbox-relay/relay/preflight"
 )
 
 // Proposed is the result of init.

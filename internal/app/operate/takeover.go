@@ -17,6 +17,7 @@ import (
 	"outbox-relay/internal/adopt/watch"
 	"outbox-relay/internal/app/check"
 	"outbox-relay/internal/app/inspect"
+	"outbox-relay/internal/app/preflight"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/kafka/admin"
 	"outbox-relay/internal/mysql/mysqlconn"
@@ -24,7 +25,6 @@ import (
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/table/outbox"
-	"outbox-relay/relay/preflight"
 	"outbox-relay/router"
 )
 

@@ -5,9 +5,9 @@ import (
 	"sync"
 
 	"outbox-relay/config"
+	"outbox-relay/internal/app/preflight"
 	"outbox-relay/internal/deadletter"
 	"outbox-relay/internal/kafka/admin"
-	"outbox-relay/relay/preflight"
 )
 
 // KafkaACLs returns the ACLs that a configuration needs, and then the optional ones.

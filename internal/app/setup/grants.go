@@ -5,10 +5,10 @@ import (
 	"strings"
 
 	"outbox-relay/config"
+	"outbox-relay/internal/app/preflight"
 	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/servercheck"
 	"outbox-relay/internal/table/outbox"
-	"outbox-relay/relay/preflight"
 	"outbox-relay/router"
 )
 

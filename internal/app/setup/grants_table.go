@@ -4,13 +4,13 @@ import (
 	"slices"
 
 	"outbox-relay/config"
+	"outbox-relay/internal/app/preflight"
 	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/servercheck"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/table/trouble"
-	"outbox-relay/relay/preflight"
 	"outbox-relay/router"
 )
 

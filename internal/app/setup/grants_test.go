@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"outbox-relay/config"
-	"outbox-relay/relay/preflight"
+	"outbox-relay/internal/app/preflight"
 )
 
 func TestGrantsLetAPollerTellItsServersApart(t *testing.T) {

@@ -9,12 +9,12 @@ import (
 
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
-	"outbox-relay/internal/kafka/tracing"
+	"outbox-relay/internal/app/preflight"
 	"outbox-relay/internal/mysql/lease"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/checks"
 	"outbox-relay/internal/readback/audit"
-	"outbox-relay/relay/preflight"
+	"outbox-relay/internal/tracing"
 )
 
 // Sink says where a run sends its records.

@@ -15,9 +15,9 @@ import (
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/checks"
+	"outbox-relay/internal/snapshot"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/router"
-	"outbox-relay/snapshot"
 )
 
 // SnapshotTables returns how the named tables are read. The first rule that covers a table decides, and one in the

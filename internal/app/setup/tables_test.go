@@ -13,8 +13,8 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
 	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/snapshot"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/snapshot"
 )
 
 func TestSnapshotAndTableDiscoveryTryEveryIPOfAName(t *testing.T) {

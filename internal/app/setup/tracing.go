@@ -6,7 +6,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"outbox-relay/config"
-	"outbox-relay/internal/kafka/tracing"
+	"outbox-relay/internal/tracing"
 )
 
 // TracingMemory is about how many bytes tracing can hold.

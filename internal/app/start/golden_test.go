@@ -6,7 +6,7 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
-	"outbox-relay/internal/problem/stored"
+	"outbox-relay/internal/status/stored"
 	"outbox-relay/internal/testkit/golden"
 )
 

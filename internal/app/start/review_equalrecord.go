@@ -13,8 +13,8 @@ import (
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/readback/outboxread"
+	"outbox-relay/internal/snapshot"
 	"outbox-relay/router"
-	"outbox-relay/snapshot"
 )
 
 // A GTID shows which server a record came from. The position of a snapshot or of a binlog file does not: two shards

@@ -10,9 +10,9 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/problem"
-	"outbox-relay/internal/problem/stored"
+	"outbox-relay/internal/snapshot"
+	"outbox-relay/internal/status/stored"
 	"outbox-relay/internal/table/rulehistory"
-	"outbox-relay/snapshot"
 )
 
 // An operator can move a rule to a new source that reads the same server. The first start of the new source then finds

@@ -15,8 +15,8 @@ import (
 	"outbox-relay/internal/app/inspect"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/kafka/kafkaread"
+	"outbox-relay/internal/snapshot"
 	"outbox-relay/router"
-	"outbox-relay/snapshot"
 )
 
 // lastRecord is a record near the end of a partition that was made from a binlog row, or by a snapshot.

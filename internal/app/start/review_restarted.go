@@ -15,7 +15,7 @@ import (
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/problem"
-	"outbox-relay/internal/problem/stored"
+	"outbox-relay/internal/status/stored"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/router"
 )

@@ -16,7 +16,7 @@ import (
 	"outbox-relay/internal/kafka/conn"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
-	"outbox-relay/internal/problem/stored"
+	"outbox-relay/internal/status/stored"
 	"outbox-relay/internal/support/quote"
 )
 

@@ -1,7 +1,7 @@
 // Package checks defines the results of the checks that test a relay's configuration against MySQL and Kafka. The
 // `check` command prints these results. A reload and a standby also run checks, and must recognize particular results
 // to decide whether the relay could publish. Each check therefore has an ID, so that no code depends on displayed text.
-// The checks themselves are in other packages, mostly in relay/preflight.
+// The checks themselves are in other packages, mostly in internal/app/preflight.
 package checks
 
 import (

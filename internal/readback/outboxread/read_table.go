@@ -13,10 +13,10 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/snapshot"
 	"outbox-relay/internal/table/naming"
 	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/table/rowscan"
-	"outbox-relay/snapshot"
 )
 
 // This file reads outbox rows from their table, for the audit and for commands such as verify and replay. ReadTable

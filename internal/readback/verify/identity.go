@@ -6,8 +6,8 @@ import (
 	"hash/maphash"
 
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/snapshot"
 	"outbox-relay/router"
-	"outbox-relay/snapshot"
 )
 
 // Two rows can have identical records, because a rule need not publish an id, and ids can be reused. The record of one

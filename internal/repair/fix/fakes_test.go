@@ -17,9 +17,9 @@ import (
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/problem/rowlist"
-	"outbox-relay/internal/problem/stored"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
+	"outbox-relay/internal/status/stored"
 	"outbox-relay/relay"
 )
 

@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"outbox-relay/internal/problem"
-	"outbox-relay/internal/problem/stored"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/report"
+	"outbox-relay/internal/status/stored"
 	"outbox-relay/relay"
 )
 

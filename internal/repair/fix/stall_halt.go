@@ -89,7 +89,7 @@ func (pr *problemRun) stallDuplicatesWarning() string {
 //
 // A stall keeps the checkpoint's position from advancing. Checkpoint.Stalled normally says which rows beyond that
 // position are published, so that a new session can omit them. The field is nil after a permit has sent a row to
-// a different topic than its INSERT chose (see NoteRerouted in internal/kafka/hold). If the checkpoint cannot be read,
+// a different topic than its INSERT chose (see NoteRerouted in relay/hold). If the checkpoint cannot be read,
 // the function assumes that the field is nil.
 func (pr *problemRun) skipRereadsPermitRows(ctx context.Context) bool {
 	// Either no stall will outlast the halt, or the relay is in poll mode, which has no permits.

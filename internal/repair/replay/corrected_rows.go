@@ -6,9 +6,9 @@ import (
 	"errors"
 
 	"outbox-relay/internal/poisonrows"
-	"outbox-relay/internal/poisonrows/poisonread"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/readback/outboxread"
+	"outbox-relay/internal/repair/poisonread"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/router"
 )

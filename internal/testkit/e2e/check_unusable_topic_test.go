@@ -6,11 +6,11 @@ import (
 	"strings"
 	"testing"
 
+	"outbox-relay/internal/app/preflight"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/relay"
-	"outbox-relay/relay/preflight"
 )
 
 // expectCheck runs check, and compares the states of the items about the misspelled topic and about invalid topics.

@@ -19,9 +19,9 @@ import (
 	"outbox-relay/checkpoint/filestore"
 	"outbox-relay/checkpoint/kafkastore"
 	"outbox-relay/checkpoint/mysqlstore"
+	"outbox-relay/internal/app/httpd"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/relay"
-	"outbox-relay/relay/httpd"
 )
 
 // Build selects a relay binary.

@@ -18,8 +18,8 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlsession"
+	"outbox-relay/internal/snapshot"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/snapshot"
 )
 
 // rowBag counts rows by their contents.

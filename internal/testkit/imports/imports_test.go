@@ -60,9 +60,9 @@ var rules = []rule{
 	{name: "relay", imports: []string{
 		"binlog", "binlog/*", "router", "checkpoint", "snapshot",
 		"internal/cleanup/afterpublish", "internal/table/pendingrows",
-		"internal/mysql/mysqlsession", "internal/kafka/hold", "internal/kafka/stall", "internal/support/spool",
+		"internal/mysql/mysqlsession", "relay/hold", "internal/kafka/stall", "internal/support/spool",
 		"internal/mysql/lease", "internal/resume", "internal/wiring", "internal/poisonrows",
-		"internal/table/rulehistory", "internal/table/rowdiff", "internal/mysql/ddl", "internal/problem/stored",
+		"internal/table/rulehistory", "internal/table/rowdiff", "internal/mysql/ddl", "internal/status/stored",
 		"internal/table/gaps", "internal/mysql/catalog", "internal/mysql/mysqlconn",
 	}},
 	{name: "relay/kafka", imports: []string{
@@ -74,14 +74,14 @@ var rules = []rule{
 		"router", "relay", "relay/kafka", "checkpoint", "checkpoint/kafkastore", "internal/kafka/conn",
 		"internal/kafka/txn", "internal/kafka/stall", "internal/kafka/kafkaread",
 	}},
-	{name: "relay/stdout", imports: []string{"router"}},
+	{name: "internal/sink/stdout", imports: []string{"router"}},
 	{name: "relay/fleet", imports: []string{"relay", "internal/poisonrows"}},
-	{name: "relay/httpd", imports: []string{"relay", "internal/report", "internal/poisonrows"}},
-	{name: "internal/problem/stored", imports: []string{
+	{name: "internal/app/httpd", imports: []string{"relay", "internal/report", "internal/poisonrows"}},
+	{name: "internal/status/stored", imports: []string{
 		"binlog", "checkpoint", "internal/table/rulehistory", "internal/mysql/catalog",
 	}, pure: true},
 	{name: "internal/report", imports: []string{"relay", "router"}},
-	{name: "relay/preflight", imports: []string{
+	{name: "internal/app/preflight", imports: []string{
 		"snapshot", "binlog", "binlog/*", "router", "router/debezium", "checkpoint", "checkpoint/kafkastore", "relay/kafka",
 		"internal/mysql/servercheck", "internal/mysql/mysqlsession", "internal/mysql/binlogfile", "internal/kafka/conn",
 		"internal/mysql/mysqlconn", "internal/mysql/catalog", "internal/resume", "internal/kafka/permission",
@@ -101,9 +101,9 @@ var rules = []rule{
 	// cmd may import no publisher or sink, so no record passes through it.
 	{name: "cmd/*", imports: []string{
 		"binlog", "binlog/gtid", "router", "checkpoint", "checkpoint/*", "config", "config/*", "relay", "relay/fleet",
-		"relay/httpd", "relay/preflight", "internal/app", "internal/repair/redrive", "internal/readback/outboxread",
+		"internal/app/httpd", "internal/app/preflight", "internal/app", "internal/repair/redrive", "internal/readback/outboxread",
 		"internal/repair/replay", "internal/readback/verify", "internal/report",
-		"internal/adopt/watch", "internal/repair/fix", "internal/problem/stored", "internal/app/*",
+		"internal/adopt/watch", "internal/repair/fix", "internal/status/stored", "internal/app/*",
 		"internal/deadletter", "internal/poisonrows", "internal/mysql/mysqlconn", "internal/mysql/catalog",
 	}},
 	{name: "internal/app/authtoken", imports: []string{
@@ -120,7 +120,7 @@ var rules = []rule{
 	{name: "internal/app", imports: componentsAnd("*")},
 	{name: "internal/wiring", imports: []string{"checkpoint", "internal/poisonrows", "internal/table/gaps"}, pure: true},
 	{name: "internal/poisonrows", imports: []string{"binlog", "binlog/gtid", "router"}, pure: true},
-	{name: "internal/poisonrows/poisonread", imports: []string{
+	{name: "internal/repair/poisonread", imports: []string{
 		"binlog", "binlog/*", "router", "checkpoint", "internal/poisonrows", "internal/mysql/mysqlconn",
 		"internal/readback/outboxread", "internal/readback/verify", "internal/kafka/republish", "internal/mysql/catalog",
 	}},
@@ -167,7 +167,7 @@ var rules = []rule{
 	{name: "internal/repair/replay", imports: []string{
 		"binlog", "router", "relay", "relay/kafka", "internal/kafka/republish", "internal/kafka/kafkaread",
 		"internal/readback/outboxread", "internal/table/outbox", "internal/table/rowid",
-		"internal/poisonrows", "internal/kafka/recordsize", "internal/poisonrows/poisonread",
+		"internal/poisonrows", "internal/kafka/recordsize", "internal/repair/poisonread",
 	}},
 	{name: "internal/readback/verify", imports: []string{
 		"binlog", "binlog/*", "router", "checkpoint", "relay/kafka", "internal/support/extsort", "internal/kafka/kafkaread",
@@ -178,7 +178,7 @@ var rules = []rule{
 	}},
 	{name: "internal/repair/fix", imports: []string{
 		"binlog/gtid", "router", "checkpoint", "config", "relay", "internal/report", "internal/readback/outboxread",
-		"internal/deadletter", "internal/readback/verify", "internal/problem/stored", "internal/poisonrows",
+		"internal/deadletter", "internal/readback/verify", "internal/status/stored", "internal/poisonrows",
 		"internal/table/gaps",
 	}, pure: true},
 	{name: "internal/readback/audit", imports: []string{
@@ -187,7 +187,7 @@ var rules = []rule{
 		"internal/mysql/mysqlconn", "internal/mysql/catalog",
 		"internal/kafka/kafkaread", "internal/table/rulehistory", "internal/readback/prefilter",
 	}},
-	{name: "internal/cleanup/sweep", imports: []string{
+	{name: "internal/readback/sweep", imports: []string{
 		"binlog", "router", "internal/readback/outboxread", "internal/readback/verify", "internal/cleanup/afterpublish",
 		"internal/mysql/catalog",
 	}},
@@ -208,7 +208,7 @@ var rules = []rule{
 		"internal/mysql/mysqlconn", "internal/mysql/catalog", "internal/mysql/servercheck",
 	}},
 	{name: "internal/kafka/schemaregistry", imports: []string{"router", "internal/mysql/jsonpath"}},
-	{name: "internal/kafka/tracing", imports: []string{"binlog", "binlog/*", "config", "router", "relay/kafka"}},
+	{name: "internal/tracing", imports: []string{"binlog", "binlog/*", "config", "router", "relay/kafka"}},
 	{name: "internal/mysql/jsonpath", imports: []string{"binlog/*"}, pure: true},
 	{name: "internal/readback/prefilter", imports: []string{"internal/support/spool"}},
 	{name: "internal/support/extsort", imports: []string{"internal/support/spool"}},
@@ -226,7 +226,7 @@ var rules = []rule{
 	{name: "internal/kafka/newtopic"},
 	{name: "internal/kafka/permission", imports: []string{"internal/kafka/conn"}},
 	{name: "internal/kafka/stall", imports: []string{"router"}, pure: true},
-	{name: "internal/kafka/hold", imports: []string{
+	{name: "relay/hold", imports: []string{
 		"binlog/gtid", "checkpoint", "router", "internal/kafka/stall", "internal/support/spool",
 	}},
 	{name: "internal/support/spool"},
@@ -283,7 +283,7 @@ func componentsAnd(layers ...string) []string {
 		"internal/adopt/*", "internal/cleanup/*", "internal/kafka/*", "internal/mysql/*", "internal/problem/*",
 		"internal/readback/*", "internal/repair/*", "internal/report", "internal/support/*", "internal/table/*",
 		"internal/wiring", "internal/resume", "internal/deadletter", "internal/deadletter/backlog",
-		"internal/poisonrows", "internal/poisonrows/poisonread",
+		"internal/poisonrows", "internal/repair/poisonread",
 	}
 	for _, layer := range layers {
 		imports = append(imports, "internal/app/"+layer)

@@ -10,10 +10,10 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/snapshot"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/snapshot"
 )
 
 // newLargeBench has the table t, with the ids 0 to 59,999. Its times do not follow them, and have no index.

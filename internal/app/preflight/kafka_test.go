@@ -12,10 +12,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"outbox-relay/checkpoint/kafkastore"
+	"outbox-relay/internal/app/preflight"
 	"outbox-relay/internal/kafka/conn"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/relay/kafka"
-	"outbox-relay/relay/preflight"
 	"outbox-relay/router"
 )
 

@@ -9,8 +9,8 @@ import (
 
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/snapshot"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/snapshot"
 )
 
 // shuffledRows inserts the values 0 to 39 of v in that order, under random ids. The first five have no time.

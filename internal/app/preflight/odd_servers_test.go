@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
+	"outbox-relay/internal/app/preflight"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/relay/kafka"
-	"outbox-relay/relay/preflight"
 )
 
 // listen accepts connections and gives each to f.

@@ -3,7 +3,7 @@ package preflight_test
 import (
 	"testing"
 
-	"outbox-relay/relay/preflight"
+	"outbox-relay/internal/app/preflight"
 )
 
 func TestThePrintedMkdirQuotesTheFolder(t *testing.T) {

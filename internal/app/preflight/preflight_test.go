@@ -11,11 +11,11 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/app/preflight"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/relay/kafka"
-	"outbox-relay/relay/preflight"
 	"outbox-relay/router"
 )
 

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"outbox-relay/relay/stdout"
+	"outbox-relay/internal/sink/stdout"
 	"outbox-relay/router"
 )
 

@@ -6,9 +6,9 @@ import (
 	"net"
 	"testing"
 
+	"outbox-relay/internal/app/preflight"
 	"outbox-relay/internal/testkit/fakemysql"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay/preflight"
 	"outbox-relay/router"
 )
 

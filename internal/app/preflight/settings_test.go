@@ -7,8 +7,8 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/app/preflight"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay/preflight"
 )
 
 //tier:long

@@ -12,10 +12,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"outbox-relay/internal/app/preflight"
 	"outbox-relay/internal/kafka/conn"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/relay/kafka"
-	"outbox-relay/relay/preflight"
 )
 
 // A fake plays the connection limit of Amazon MSK and the size limit of Redpanda.

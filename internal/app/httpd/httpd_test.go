@@ -15,12 +15,12 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"outbox-relay/internal/app/httpd"
 	"outbox-relay/internal/poisonrows"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/report"
 	"outbox-relay/relay"
-	"outbox-relay/relay/httpd"
 )
 
 type fixed relay.Status

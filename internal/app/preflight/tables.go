@@ -13,10 +13,10 @@ import (
 	"outbox-relay/internal/mysql/servercheck"
 	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/problem/checks"
+	"outbox-relay/internal/snapshot"
 	"outbox-relay/internal/table/misfit"
 	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/router"
-	"outbox-relay/snapshot"
 )
 
 // tables checks each outbox table against the rules.

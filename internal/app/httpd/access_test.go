@@ -13,8 +13,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"outbox-relay/internal/app/httpd"
 	"outbox-relay/internal/support/controltoken"
-	"outbox-relay/relay/httpd"
 )
 
 // listen serves a relay that is not ready.

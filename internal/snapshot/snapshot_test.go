@@ -19,8 +19,8 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/snapshot"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/snapshot"
 )
 
 // bench is a database of a test.

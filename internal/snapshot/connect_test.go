@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/snapshot"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/snapshot"
 )
 
 //tier:long

@@ -14,9 +14,9 @@ import (
 	"outbox-relay/checkpoint/kafkastore"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/servercheck"
+	"outbox-relay/internal/snapshot"
 	"outbox-relay/relay/kafka"
 	"outbox-relay/router"
-	"outbox-relay/snapshot"
 )
 
 // Options say what to check.
