@@ -41,7 +41,7 @@ AT_ONCE   = 4
 GOTEST    = $(GO) test -p 2 -parallel $(AT_ONCE) -vet=off -timeout 75m $(TESTFLAGS)
 PACKAGES  = $$($(GO) list -e ./... | grep -vE '/(testkit/compat|testkit/deploytest|testkit/languages|examples/orders)$$')
 # Go starts packages in the order given. These take longest, and would otherwise end alone beside an idle processor.
-LONGEST   = ./internal/testkit/e2e ./relay/kafka ./binlog ./cmd/outbox-relay ./internal/readback/verify
+LONGEST   = ./internal/testkit/e2e ./internal/kafka/publisher ./binlog ./cmd/outbox-relay ./internal/readback/verify
 E2E       = $(GO) test ./internal/testkit/e2e -count=1 -timeout 1h -v
 CAMPAIGN  = $(GO) run $(WRAPPED) ./internal/testkit/e2e/cmd/campaign
 MYSQL_FLAG = $(if $(MYSQL),-mysql $(MYSQL))
@@ -60,7 +60,7 @@ LINTER    := $(CACHE)/tools/golangci-lint-$(LINT)
 DEADCODE  := golang.org/x/tools/cmd/deadcode@v0.54.0
 
 # Packages that start goroutines or are called by several.
-RACE      ?= ./relay/kafka ./binlog ./checkpoint/... ./relay/... ./internal/kafka/... \
+RACE      ?= ./internal/kafka/publisher ./binlog ./checkpoint/... ./relay/... ./internal/kafka/... \
   ./internal/testkit/sandbox/... ./internal/testkit/demo ./internal/table/... ./kit/...
 
 .PHONY: help

@@ -34,7 +34,7 @@ func TestStatusGolden(t *testing.T) {
 			{binlog.ReasonGTIDOrder, "binlog", "checkJump"},
 			{binlog.ReasonTableNames, "binlog", "checkCase"},
 			{binlog.ReasonSnapshot, "snapshot", "refuse"},
-			{binlog.ReasonPoll, "internal/table/pendingrows", "haltAt"},
+			{binlog.ReasonPoll, "internal/poll", "haltAt"},
 		} {
 			s.Sample("A halt that needs a server", func(tr *golden.Trouble) {
 				tr.SourceErr = &binlog.SourceError{

@@ -13,7 +13,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/poisonrows"
+	"outbox-relay/internal/permit"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/quote"
@@ -66,7 +66,7 @@ type loader struct {
 	claimed     bool                // one of those saves has succeeded
 	fencedTerm  uint64              // lease term in which this instance was fenced; 0 if it was not
 	knownPoison *knownPoison        // where the next session halts
-	permit      *poisonrows.Permit  // from the request that has ended the last halt, or nil
+	permit      *permit.Permit      // from the request that has ended the last halt, or nil
 	purged      *binlog.SourceError // if set, the next session begins with a snapshot
 	gap         uint64              // the number of purged transactions that this snapshot replaces
 	topicSkip   *topicSkipRequest   // the skip that the next session stores, if it is still pending
@@ -276,7 +276,7 @@ func logTakeover(log *slog.Logger, previous string, lastSaved time.Time) {
 
 // planPermit returns the permit for a session that continues from c, or nil. c stores only the permit's range of
 // transactions, which verify needs.
-func (l *loader) planPermit(c *checkpoint.Checkpoint) *poisonrows.PermitCursor {
+func (l *loader) planPermit(c *checkpoint.Checkpoint) *permit.Cursor {
 	read := l.relay.opts.Wiring.StandIns
 	if l.permit == nil || read == nil || c.GTIDSet.ContainsSet(l.permit.Through) {
 		l.permit = nil
@@ -288,7 +288,7 @@ func (l *loader) planPermit(c *checkpoint.Checkpoint) *poisonrows.PermitCursor {
 		Transactions: gtid.Minus(l.permit.Through, c.GTIDSet), Limits: l.permit.Limits,
 		Since: rows[0].CommitMicros / 1000, Until: rows[len(rows)-1].CommitMicros / 1000, At: time.Now().UnixMilli(),
 	})
-	return poisonrows.NewPermitCursor(l.permit, read)
+	return permit.NewCursor(l.permit, read)
 }
 
 // load returns the checkpoint to continue from, which the caller may change. A missing checkpoint counts as a first

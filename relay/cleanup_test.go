@@ -20,10 +20,10 @@ import (
 	"outbox-relay/internal/cleanup/afterpublish"
 	"outbox-relay/internal/kafka/stall"
 	"outbox-relay/internal/mysql/lease"
+	"outbox-relay/internal/poll"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/table/outbox"
-	"outbox-relay/internal/table/pendingrows"
 	"outbox-relay/internal/wiring"
 	"outbox-relay/router"
 )
@@ -334,7 +334,7 @@ func TestTheRulesFindAnUnlistedFailureAgain(t *testing.T) {
 }
 
 func TestAPolledRowKeepsItsFirstFailureAndRemovesOnlyItsOwnSkip(t *testing.T) {
-	in := pollInput{claims: map[uint64]*pendingrows.Claim{1: {Position: []byte("a")}}, failures: map[string]string{}}
+	in := pollInput{claims: map[uint64]*poll.Claim{1: {Position: []byte("a")}}, failures: map[string]string{}}
 	in.recordFailure("a#0", "refused", "first")
 	in.recordFailure("a#0", "refused", "second")
 	if _, failure := in.takeClaim(1); failure != "first" {

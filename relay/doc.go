@@ -5,7 +5,7 @@
 // the sink publishes, one goroutine saves the checkpoint and one watches the leader lease. The sink's in-flight buffer
 // provides back-pressure: when it is full, the pump stops reading.
 //
-// Decoding, Kafka's protocol and storage are in the packages binlog, router, relay/kafka and checkpoint.
+// Decoding, Kafka's protocol and storage are in the packages binlog, router, internal/kafka/publisher and checkpoint.
 //
 // To read the code, start with the main loop in input_binlog.go, and with the changes of role in relay_lifecycle.go.
 package relay

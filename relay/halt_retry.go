@@ -5,14 +5,14 @@ import (
 	"errors"
 	"fmt"
 
-	"outbox-relay/internal/poisonrows"
+	"outbox-relay/internal/permit"
 	"outbox-relay/internal/support/quote"
 )
 
 // Retry tries the poison row of the current halt again, as a restart would. It gives up nothing: if Kafka still
 // rejects the row, the relay halts again. position must be the one that the halt names. permit, which may be nil,
 // lets the relay pass rows that fix has repaired. Safe for concurrent use.
-func (r *Relay) Retry(ctx context.Context, position string, permit *poisonrows.Permit) (string, error) {
+func (r *Relay) Retry(ctx context.Context, position string, permit *permit.Permit) (string, error) {
 	if err := r.CanRestart(ctx); err != nil {
 		return "", fmt.Errorf("nothing was tried: %w", err)
 	}
@@ -30,7 +30,7 @@ func (r *Relay) Retry(ctx context.Context, position string, permit *poisonrows.P
 }
 
 // requestRetry ends the halted session in the same way as a skip. Without a permit, its plan discards nothing.
-func (s *haltState) requestRetry(position string, permit *poisonrows.Permit) (*skipRequest, error) {
+func (s *haltState) requestRetry(position string, permit *permit.Permit) (*skipRequest, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch h := s.current; {

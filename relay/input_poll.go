@@ -7,29 +7,29 @@ import (
 	"time"
 
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/table/pendingrows"
+	"outbox-relay/internal/poll"
 	"outbox-relay/relay/hold"
 )
 
 // pollInput reads the rows that a poller claims, and reports their outcomes to it. Each row is a tracker entry of its
 // own, so a stalled partition does not keep the rows of others from being marked.
 type pollInput struct {
-	*pendingrows.Poller
+	*poll.Poller
 
 	pump       *pump
-	holding    *holdingSink       // nil unless stalled topics are isolated
-	lastReport *hold.Report       // the stalls that the poller was last told to avoid
-	claim      *pendingrows.Claim // of the current row
+	holding    *holdingSink // nil unless stalled topics are isolated
+	lastReport *hold.Report // the stalls that the poller was last told to avoid
+	claim      *poll.Claim  // of the current row
 
 	// mu guards claims and failures, because the sink's goroutines report outcomes too.
 	mu       sync.Mutex
-	claims   map[uint64]*pendingrows.Claim // by sequence number
-	failures map[string]string             // by position: why a row is being skipped or dead-lettered
+	claims   map[uint64]*poll.Claim // by sequence number
+	failures map[string]string      // by position: why a row is being skipped or dead-lettered
 }
 
 // openPolling creates the input of poll mode.
 func (s *session) openPolling() error {
-	hooks := pendingrows.Hooks{Allowed: s.allowed, Failed: s.forgetSkip}
+	hooks := poll.Hooks{Allowed: s.allowed, Failed: s.forgetSkip}
 	if s.saver.rules != nil {
 		hooks.Strays = polledStrays{s}
 	}
@@ -38,7 +38,7 @@ func (s *session) openPolling() error {
 		return err
 	}
 
-	in := &pollInput{pump: s.pump, Poller: poller, claims: map[uint64]*pendingrows.Claim{}, failures: map[string]string{}}
+	in := &pollInput{pump: s.pump, Poller: poller, claims: map[uint64]*poll.Claim{}, failures: map[string]string{}}
 	s.input = in
 	s.onAck = in.acked
 	s.poison.onFailed = in.recordFailure
@@ -81,7 +81,7 @@ func (in *pollInput) returnHeldRows(ctx context.Context) error {
 		return err
 	}
 
-	claims := make([]*pendingrows.Claim, len(seqs))
+	claims := make([]*poll.Claim, len(seqs))
 	for i, seq := range seqs {
 		claims[i], _ = in.takeClaim(hold.ID(seq))
 	}
@@ -103,7 +103,7 @@ func (in *pollInput) renumberHeld(from, to uint64) {
 }
 
 // isPolled reports whether a position is that of a polled row.
-func isPolled(position string) bool { return strings.HasPrefix(position, pendingrows.PositionPrefix) }
+func isPolled(position string) bool { return strings.HasPrefix(position, poll.PositionPrefix) }
 
 // forgetSkip removes the operator's skip of a row once the table records the failure. The skip's position ends in #0,
 // because a polled row is the only row of its origin.
@@ -219,7 +219,7 @@ func (in *pollInput) settleDropped(seq uint64) {
 }
 
 // takeClaim removes a row's claim and its failure, if it has one, and returns both.
-func (in *pollInput) takeClaim(seq uint64) (claim *pendingrows.Claim, failure string) {
+func (in *pollInput) takeClaim(seq uint64) (claim *poll.Claim, failure string) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	claim = in.claims[seq]

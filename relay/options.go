@@ -14,10 +14,10 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/cleanup/afterpublish"
 	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/poll"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/snapshot"
-	"outbox-relay/internal/table/pendingrows"
 	"outbox-relay/internal/table/rowdiff"
 	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/internal/wiring"
@@ -90,7 +90,7 @@ type Options struct {
 	// AfterPublish marks or deletes published rows. If it is nil, the rows are left alone.
 	AfterPublish *afterpublish.Options
 	// OpenPoller replaces OpenSource in poll mode.
-	OpenPoller func(hooks pendingrows.Hooks, reg prometheus.Registerer) (*pendingrows.Poller, error)
+	OpenPoller func(hooks poll.Hooks, reg prometheus.Registerer) (*poll.Poller, error)
 	// Monitor runs while the relay is active, and returns when ctx ends. It may be nil.
 	Monitor func(ctx context.Context)
 	// SinkType names the sink in the status.

@@ -10,7 +10,7 @@ import (
 
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/mysql/sqlname"
-	"outbox-relay/internal/poisonrows"
+	"outbox-relay/internal/permit"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/table/rowid"
 	"outbox-relay/router"
@@ -46,7 +46,7 @@ type Poison struct {
 
 	// rowName identifies a row that has no ID by its primary key. It is unset if Kafka rejected the record, because the
 	// pump no longer has the row by then.
-	rowName poisonrows.Name
+	rowName permit.Name
 }
 
 // reasonParked is the reason for a valid record whose key is parked. The record becomes a dead letter only so that it
@@ -88,7 +88,7 @@ func (p *Poison) idText() string {
 // rejections cannot be predicted.
 func (p *Poison) isPredictableFromBinlog() bool {
 	_, _, logged := parseRowPosition(p.Position)
-	return logged && (p.Reason == string(poisonrows.TooLarge) || errors.As(p.Err, new(*router.Poison)))
+	return logged && (p.Reason == string(permit.TooLarge) || errors.As(p.Err, new(*router.Poison)))
 }
 
 // isReproducible reports whether the row and the rules alone show that the row is poison, or a skip of its topic covers

@@ -8,7 +8,7 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/poisonrows"
+	"outbox-relay/internal/permit"
 	"outbox-relay/relay/hold"
 	"outbox-relay/router"
 )
@@ -16,7 +16,7 @@ import (
 func TestWhatAPermitDoesWithARow(t *testing.T) {
 	const server = "3e11fa47-71ca-11e1-9e33-c80aa9429562:"
 	for name, c := range map[string]struct {
-		state  poisonrows.State
+		state  permit.State
 		topic  string // of the corrected row
 		policy PoisonAction
 		skip   string
@@ -24,13 +24,13 @@ func TestWhatAPermitDoesWithARow(t *testing.T) {
 		want         permitResult
 		forgetsStall bool
 	}{
-		"corrected": {state: poisonrows.Corrected, topic: "orders", want: permitReplacesRow},
+		"corrected": {state: permit.Corrected, topic: "orders", want: permitReplacesRow},
 		"corrected to another topic": {
-			state: poisonrows.Corrected, topic: "other", want: permitReplacesRow, forgetsStall: true,
+			state: permit.Corrected, topic: "other", want: permitReplacesRow, forgetsStall: true,
 		},
-		"given up":               {state: poisonrows.Gone, want: permitOmitsRow},
-		"a stored skip":          {state: poisonrows.Corrected, topic: "orders", skip: server + "2#0"},
-		"the policy dead_letter": {state: poisonrows.Gone, policy: DeadLetterPoison},
+		"given up":               {state: permit.Gone, want: permitOmitsRow},
+		"a stored skip":          {state: permit.Corrected, topic: "orders", skip: server + "2#0"},
+		"the policy dead_letter": {state: permit.Gone, policy: DeadLetterPoison},
 	} {
 		id, _ := gtid.Parse(server + "2")
 		published, _ := gtid.ParseSet(server + "1")
@@ -49,16 +49,16 @@ func TestWhatAPermitDoesWithARow(t *testing.T) {
 		}
 		current.row.Table = &event.Table{Schema: "app", Name: "o"}
 
-		row := poisonrows.Row{
-			Name: poisonrows.NameOf(&current.row), GTID: server + "2", State: c.state,
+		row := permit.Row{
+			Name: permit.NameOf(&current.row), GTID: server + "2", State: c.state,
 		}
-		read := func(context.Context, poisonrows.Rows) ([]poisonrows.TableVersion, error) {
+		read := func(context.Context, permit.Rows) ([]permit.TableVersion, error) {
 			if c.topic == "" {
-				return []poisonrows.TableVersion{{}}, nil
+				return []permit.TableVersion{{}}, nil
 			}
-			return []poisonrows.TableVersion{{Record: &router.Record{Topic: c.topic}}}, nil
+			return []permit.TableVersion{{Record: &router.Record{Topic: c.topic}}}, nil
 		}
-		p.permit = poisonrows.NewPermitCursor(&poisonrows.Permit{Rows: poisonrows.Rows{row}}, read)
+		p.permit = permit.NewCursor(&permit.Permit{Rows: permit.Rows{row}}, read)
 
 		got := p.applyPermit(t.Context(), current, &router.Poison{Position: server + "2#0", Topic: "orders"})
 		if got != c.want || (told == "the marker, the audit") != (got != permitNotApplied) {

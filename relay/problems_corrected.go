@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/poisonrows"
+	"outbox-relay/internal/permit"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/problem/rowlist"
 )
@@ -49,7 +49,7 @@ func (o *Options) withoutCorrectedRows(c *checkpoint.Checkpoint, st *Status) *ch
 
 // haltsAtLargeRowOf reports whether the relay is halted at a row of the table that is too large for its topic.
 func (st *Status) haltsAtLargeRowOf(table string) bool {
-	return st.Halt != nil && st.Halt.PoisonReason == string(poisonrows.TooLarge) && st.Halt.Table == table
+	return st.Halt != nil && st.Halt.PoisonReason == string(permit.TooLarge) && st.Halt.Table == table
 }
 
 // topicRowsAlreadyListed reports whether another problem covers all of a table's rows for a topic. That is the case if

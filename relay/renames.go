@@ -127,7 +127,7 @@ func (s *session) reportRenamedStrays(change binlog.SchemaChange) {
 	}
 }
 
-// polledStrays implements pendingrows.Strays, through which the poller reports renames and pending rows.
+// polledStrays implements poll.Strays, through which the poller reports renames and pending rows.
 type polledStrays struct{ session *session }
 
 func (p polledStrays) Renamed(from, to catalog.TableName, foldCase bool) {

@@ -17,7 +17,7 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/cleanup"
 	"outbox-relay/internal/cleanup/afterpublish"
-	"outbox-relay/internal/poisonrows"
+	"outbox-relay/internal/permit"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/status/stored"
 	"outbox-relay/internal/support/async"
@@ -42,10 +42,10 @@ type session struct {
 	poison         *poisonHandler
 	stalls         *stalls
 	headroom       *headroomWatch
-	knownPoison    *knownPoison             // where the pump must halt, or nil
-	permit         *poisonrows.PermitCursor // may be nil
-	readBeforeHalt *gtid.Set                // see skipRequest.readBeforeHalt; may be nil
-	gap            uint64                   // for SourceHooks.Gap
+	knownPoison    *knownPoison   // where the pump must halt, or nil
+	permit         *permit.Cursor // may be nil
+	readBeforeHalt *gtid.Set      // see skipRequest.readBeforeHalt; may be nil
+	gap            uint64         // for SourceHooks.Gap
 
 	established bool      // see loader.isEstablished
 	created     time.Time // when the checkpoint was loaded

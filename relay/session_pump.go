@@ -10,7 +10,7 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/poisonrows"
+	"outbox-relay/internal/permit"
 	"outbox-relay/internal/problem"
 	"outbox-relay/relay/hold"
 	"outbox-relay/router"
@@ -281,7 +281,7 @@ func (p *pump) countUnmatched() {
 func (p *pump) applyPolicy(bad *Poison, rec *router.Record) (*router.Record, error) {
 	bad.GTID = string(p.from.name)
 	if bad.ID == "" {
-		bad.rowName = poisonrows.NameOf(&p.row)
+		bad.rowName = permit.NameOf(&p.row)
 	}
 
 	instead, drop := p.poison.apply(bad, rec)

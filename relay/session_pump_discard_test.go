@@ -16,22 +16,22 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
-	"outbox-relay/internal/poisonrows"
+	"outbox-relay/internal/permit"
 	"outbox-relay/internal/testkit/fakemysql"
 	"outbox-relay/router"
 )
 
 func TestAPermitDiscardsOnlyTheRowsThatWereCounted(t *testing.T) {
 	s := newIdleSession(t)
-	var rows poisonrows.Rows
+	var rows permit.Rows
 	for _, n := range []int{1, 3} {
-		insert := poisonrows.Insert{GTID: trialGTID.String(), Number: n, Reason: poisonrows.TooLarge, Table: "app.o"}
-		rows = append(rows, poisonrows.Row{Insert: insert, State: poisonrows.Gone})
+		insert := permit.Insert{GTID: trialGTID.String(), Number: n, Reason: permit.TooLarge, Table: "app.o"}
+		rows = append(rows, permit.Row{Insert: insert, State: permit.Gone})
 	}
 	e := &s.pump.decider
-	e.permit = poisonrows.NewPermitCursor(&poisonrows.Permit{Rows: rows},
-		func(_ context.Context, asked poisonrows.Rows) ([]poisonrows.TableVersion, error) {
-			return make([]poisonrows.TableVersion, len(asked)), nil
+	e.permit = permit.NewCursor(&permit.Permit{Rows: rows},
+		func(_ context.Context, asked permit.Rows) ([]permit.TableVersion, error) {
+			return make([]permit.TableVersion, len(asked)), nil
 		})
 
 	for _, c := range []struct {

@@ -8,7 +8,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/poisonrows"
+	"outbox-relay/internal/permit"
 	"outbox-relay/relay/hold"
 	"outbox-relay/router"
 )
@@ -58,10 +58,10 @@ func (d rowDecision) hasRecord() bool { return d.action != actionIgnore && d.act
 //
 // Only the pump's goroutine uses a rowDecider.
 type rowDecider struct {
-	knownPoison  *knownPoison             // for step 1; may be nil
-	rereadFilter *rereadFilter            // for step 2; nil if there are no rows to omit
-	skips        *topicSkips              // for step 3
-	permit       *poisonrows.PermitCursor // for step 4; nil if no row of a permit remains to be read
+	knownPoison  *knownPoison   // for step 1; may be nil
+	rereadFilter *rereadFilter  // for step 2; nil if there are no rows to omit
+	skips        *topicSkips    // for step 3
+	permit       *permit.Cursor // for step 4; nil if no row of a permit remains to be read
 
 	encoder  *retryingEncoder // encodes values with their schema; nil without Options.Encoder
 	poison   *poisonHandler   // has the poison policies, and reports failed rows
@@ -185,7 +185,7 @@ const (
 
 // applyPermit applies step 4. cause is the error from routing or encoding the row, or nil. The permit applies only to a
 // row that would halt the relay, so a stored skip of the row and any other poison policy take precedence. See
-// internal/poisonrows/DESIGN.md.
+// internal/permit/DESIGN.md.
 func (r *rowDecider) applyPermit(ctx context.Context, c *currentRow, cause error) permitResult {
 	poison := r.predictPoison(c, cause)
 	if poison == nil {
@@ -197,8 +197,8 @@ func (r *rowDecider) applyPermit(ctx context.Context, c *currentRow, cause error
 
 	// The permit lists the row only if all these fields match, including the reason. readMicros is the commit time as read
 	// from this server, which on some servers differs from the original time in commitMicros.
-	insert := poisonrows.Insert{
-		Name: poisonrows.NameOf(&c.row), GTID: string(c.from.name), Number: c.row.Number,
+	insert := permit.Insert{
+		Name: permit.NameOf(&c.row), GTID: string(c.from.name), Number: c.row.Number,
 		CommitMicros: c.from.readMicros, Reason: router.Reason(poison.Reason),
 	}
 
@@ -258,7 +258,7 @@ func (r *rowDecider) predictPoison(c *currentRow, cause error) *Poison {
 		return nil
 	}
 	return &Poison{
-		Reason: string(poisonrows.TooLarge), Err: errOversized,
+		Reason: string(permit.TooLarge), Err: errOversized,
 		Position: c.position(), Table: c.rec.Table, ID: string(c.rec.ID), Topic: c.rec.Topic,
 	}
 }

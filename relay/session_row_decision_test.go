@@ -14,7 +14,7 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/poisonrows"
+	"outbox-relay/internal/permit"
 	"outbox-relay/relay/hold"
 	"outbox-relay/router"
 )
@@ -253,17 +253,17 @@ func (r *rowTrial) topicSkips() topicSkips {
 	return topicSkips{stored: []checkpoint.TopicSkip{skip}, sink: digitSink{}}
 }
 
-func (r *rowTrial) permit() *poisonrows.PermitCursor {
-	insert := poisonrows.Insert{
+func (r *rowTrial) permit() *permit.Cursor {
+	insert := permit.Insert{
 		Table: "app.o", GTID: trialGTID.String(), Reason: router.ReasonNullKey,
 	}
 	if r.has("misfit") {
 		insert.Reason = router.ReasonSchemaMismatch
 	} else if r.has("large") {
-		insert.Reason = poisonrows.TooLarge
+		insert.Reason = permit.TooLarge
 	}
 
-	row, version := poisonrows.Row{Insert: insert, State: poisonrows.Corrected}, poisonrows.TableVersion{}
+	row, version := permit.Row{Insert: insert, State: permit.Corrected}, permit.TableVersion{}
 	switch {
 	case r.has("uncounted"):
 		return nil
@@ -272,11 +272,11 @@ func (r *rowTrial) permit() *poisonrows.PermitCursor {
 	case r.has("moved"):
 		version.Record = &router.Record{Topic: "other"}
 	default:
-		row.State = poisonrows.Gone
+		row.State = permit.Gone
 	}
 
-	read := func(context.Context, poisonrows.Rows) ([]poisonrows.TableVersion, error) {
-		return []poisonrows.TableVersion{version}, nil
+	read := func(context.Context, permit.Rows) ([]permit.TableVersion, error) {
+		return []permit.TableVersion{version}, nil
 	}
-	return poisonrows.NewPermitCursor(&poisonrows.Permit{Rows: poisonrows.Rows{row}}, read)
+	return permit.NewCursor(&permit.Permit{Rows: permit.Rows{row}}, read)
 }

@@ -13,7 +13,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/poisonrows"
+	"outbox-relay/internal/permit"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/support/quote"
@@ -105,7 +105,7 @@ type skipPlan struct {
 	forgetCoordinates bool
 	// isRetry is set if nothing is skipped, and the halted row is only tried again. See Relay.Retry.
 	isRetry bool
-	permit  *poisonrows.Permit // may accompany a retry
+	permit  *permit.Permit // may accompany a retry
 	// isRepair is set if fix publishes the skipped rows from their table, so the rows are not lost.
 	isRepair bool
 }

@@ -11,9 +11,9 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/mysql/mysqlconn"
-	"outbox-relay/internal/poisonrows"
+	"outbox-relay/internal/permit"
+	"outbox-relay/internal/poll"
 	"outbox-relay/internal/problem"
-	"outbox-relay/internal/table/pendingrows"
 )
 
 func poisonHalt() *HaltError {
@@ -95,7 +95,7 @@ func TestARequestIsAcceptedOnlyIfItDiscardsNoMoreThanItNames(t *testing.T) {
 }
 
 func TestOnlyTheSameRequestJoinsAPendingOne(t *testing.T) {
-	permit := new(poisonrows.Permit)
+	permit := new(permit.Permit)
 	requests := map[string]func(*haltState) (*skipRequest, error){
 		"a skip":        func(h *haltState) (*skipRequest, error) { return h.requestSkip(trialRow, false, false) },
 		"a dead letter": func(h *haltState) (*skipRequest, error) { return h.requestSkip(trialRow, true, false) },
@@ -196,7 +196,7 @@ func TestASkipOfARowLastsUntilTheRowIsPassed(t *testing.T) {
 	}{
 		"the row is next": {checkpoint.Skip{Position: trialRow}, 10, nil, 1},
 		"it is passed":    {checkpoint.Skip{Position: trialRow}, 11, &checkpoint.Snapshot{}, 0},
-		"it is polled":    {checkpoint.Skip{Position: pendingrows.PositionPrefix + "app.o:1#0", CommitMicros: 1}, 11, nil, 1},
+		"it is polled":    {checkpoint.Skip{Position: poll.PositionPrefix + "app.o:1#0", CommitMicros: 1}, 11, nil, 1},
 	} {
 		skips := newRowSkips([]checkpoint.Skip{c.skip})
 		skips.dropStale([]byte(trialGTID.String()), 100)
@@ -210,14 +210,14 @@ func TestASkipOfARowLastsUntilTheRowIsPassed(t *testing.T) {
 
 func TestAPermitEndsWithItsLastTransaction(t *testing.T) {
 	l := loader{relay: newIdleSession(t).relay}
-	permit := &poisonrows.Permit{Through: readThrough(11), Rows: make(poisonrows.Rows, 1)}
+	granted := &permit.Permit{Through: readThrough(11), Rows: make(permit.Rows, 1)}
 	applies := func(at int64) bool { return l.planPermit(&checkpoint.Checkpoint{GTIDSet: readThrough(at)}) != nil }
-	if l.permit = permit; applies(10) {
+	if l.permit = granted; applies(10) {
 		t.Error("a permit applies although its rows cannot be read")
 	}
 
-	l.permit = permit
-	l.relay.opts.Wiring.StandIns = func(context.Context, poisonrows.Rows) ([]poisonrows.TableVersion, error) {
+	l.permit = granted
+	l.relay.opts.Wiring.StandIns = func(context.Context, permit.Rows) ([]permit.TableVersion, error) {
 		return nil, nil
 	}
 	got := []bool{applies(10), applies(10), applies(11), applies(10)}

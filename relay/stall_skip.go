@@ -11,7 +11,7 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/poisonrows"
+	"outbox-relay/internal/permit"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay/hold"
 	"outbox-relay/router"
@@ -41,7 +41,7 @@ const reasonTopicSkipped = "topic_skipped"
 // SkipTopic blocks until the skip is stored in the checkpoint or, in poll mode, until the rows are marked as failed. It
 // is safe for concurrent use.
 func (r *Relay) SkipTopic(
-	ctx context.Context, topic string, deadLetter bool, permit *poisonrows.Permit,
+	ctx context.Context, topic string, deadLetter bool, permit *permit.Permit,
 ) (string, error) {
 	s := r.currentSession()
 	if s == nil {
@@ -145,9 +145,9 @@ func (s *stalls) checkSkippable(t hold.TopicReport) error {
 type topicSkipRequest struct {
 	checkpoint.TopicSkip // Through stays nil in poll mode
 
-	permit         *poisonrows.Permit // the waiting rows that fix has counted; nil unless fix sent the request
-	rows           atomic.Int64       // the number of skipped rows, for the result message
-	unfinishedGTID string             // the transaction that the stopped session had read only in part, or ""
+	permit         *permit.Permit // the waiting rows that fix has counted; nil unless fix sent the request
+	rows           atomic.Int64   // the number of skipped rows, for the result message
+	unfinishedGTID string         // the transaction that the stopped session had read only in part, or ""
 
 	once sync.Once
 	done chan struct{} // closed once the skip is stored or has failed
@@ -179,7 +179,7 @@ func (r *topicSkipRequest) isPending() bool {
 
 // extendToPermit extends the skip to the rows that fix has counted but the relay has not read yet. Such rows exist with
 // exactly-once delivery or a full spool, because the relay then stops reading soon after a stall begins.
-// poisonrows.ReadPermit has checked that the permit has a Through and at least one row.
+// permit.Read has checked that the permit has a Through and at least one row.
 func (r *topicSkipRequest) extendToPermit() {
 	if r.permit == nil {
 		return
@@ -346,7 +346,7 @@ func (l *loader) completeTopicSkip(s *session) {
 	s.metrics.skips.WithLabelValues(reasonTopicSkipped).Inc()
 	if r.permit != nil {
 		// fix publishes these rows from their table, so the relay must not log them as discarded.
-		for _, row := range r.permit.Rows.In(poisonrows.Corrected, poisonrows.AlreadyPublished) {
+		for _, row := range r.permit.Rows.In(permit.Corrected, permit.AlreadyPublished) {
 			l.relay.history.corrected.Store(row.Position(), true)
 		}
 	}

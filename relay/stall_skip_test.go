@@ -13,8 +13,8 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/mysql/mysqlconn"
-	"outbox-relay/internal/poisonrows"
-	"outbox-relay/internal/table/pendingrows"
+	"outbox-relay/internal/permit"
+	"outbox-relay/internal/poll"
 	"outbox-relay/router"
 )
 
@@ -58,10 +58,10 @@ func TestASkipOfATopicIsCheckedAgainOnceItsSessionHasEnded(t *testing.T) {
 				sink.topics = nil
 			}
 			if c.polls {
-				s.opts.OpenPoller = func(pendingrows.Hooks, prometheus.Registerer) (*pendingrows.Poller, error) { return nil, nil }
+				s.opts.OpenPoller = func(poll.Hooks, prometheus.Registerer) (*poll.Poller, error) { return nil, nil }
 			}
 			if c.counted > 0 {
-				request.permit = &poisonrows.Permit{Through: readThrough(c.counted), Rows: make(poisonrows.Rows, 1)}
+				request.permit = &permit.Permit{Through: readThrough(c.counted), Rows: make(permit.Rows, 1)}
 			}
 			var unfinished checkpoint.Begun
 			if c.unfinished > 0 {

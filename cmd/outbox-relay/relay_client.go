@@ -11,7 +11,7 @@ import (
 
 	"outbox-relay/config"
 	"outbox-relay/internal/app/edit"
-	"outbox-relay/internal/poisonrows"
+	"outbox-relay/internal/permit"
 	"outbox-relay/internal/report"
 	"outbox-relay/relay"
 )
@@ -39,18 +39,18 @@ func (c relayClient) Skip(position string) error { return c.post("skip", "positi
 
 func (c relayClient) Retry(position string) error { return c.post("retry", "position", position) }
 
-func (c relayClient) Permit(position string, p *poisonrows.Permit) error {
+func (c relayClient) Permit(position string, p *permit.Permit) error {
 	return c.postPermit("retry", "position", position, p)
 }
 
-func (c relayClient) SkipTopic(topic string, through *poisonrows.Permit) error {
+func (c relayClient) SkipTopic(topic string, through *permit.Permit) error {
 	if through == nil {
 		return c.post("skip", "topic", topic)
 	}
 	return c.postPermit("skip", "topic", topic, through)
 }
 
-func (c relayClient) postPermit(verb, key, value string, p *poisonrows.Permit) error {
+func (c relayClient) postPermit(verb, key, value string, p *permit.Permit) error {
 	body, err := json.Marshal(p)
 	if err != nil {
 		return err

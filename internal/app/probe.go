@@ -15,9 +15,9 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/kafka/conn"
+	"outbox-relay/internal/kafka/publisher"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/wiring"
-	"outbox-relay/relay/kafka"
 	"outbox-relay/router"
 )
 
@@ -148,7 +148,7 @@ func (p *prober) probeKafka(ctx context.Context, logsIn bool) error {
 // template may belong to another team, so the relay may rightly lack Write there.
 func (p *prober) probePermissions(ctx context.Context) error {
 	if len(p.topics) > 0 {
-		if err := kafka.Probe(ctx, setup.KafkaOptions(p.cfg), p.topics); err != nil {
+		if err := publisher.Probe(ctx, setup.KafkaOptions(p.cfg), p.topics); err != nil {
 			return err
 		}
 	}

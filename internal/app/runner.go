@@ -16,7 +16,7 @@ import (
 	"outbox-relay/internal/app/inspect"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/mysql/lease"
-	"outbox-relay/internal/poisonrows"
+	"outbox-relay/internal/permit"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/report"
 	"outbox-relay/relay"
@@ -215,13 +215,13 @@ func (r *Runner) Skip(ctx context.Context, position string, how relay.SkipOption
 }
 
 // Retry is relay.Relay.Retry.
-func (r *Runner) Retry(ctx context.Context, position string, permit *poisonrows.Permit) (string, error) {
+func (r *Runner) Retry(ctx context.Context, position string, permit *permit.Permit) (string, error) {
 	return r.current().Retry(ctx, position, permit)
 }
 
 // SkipTopic is relay.Relay.SkipTopic.
 func (r *Runner) SkipTopic(
-	ctx context.Context, topic string, deadLetter bool, permit *poisonrows.Permit,
+	ctx context.Context, topic string, deadLetter bool, permit *permit.Permit,
 ) (string, error) {
 	return r.current().SkipTopic(ctx, topic, deadLetter, permit)
 }

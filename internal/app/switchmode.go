@@ -18,12 +18,12 @@ import (
 	"outbox-relay/internal/app/edit"
 	"outbox-relay/internal/app/preflight"
 	"outbox-relay/internal/app/setup"
+	"outbox-relay/internal/poll"
 	"outbox-relay/internal/problem/checks"
 	"outbox-relay/internal/readback/audit"
 	"outbox-relay/internal/status/stored"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/table/outbox"
-	"outbox-relay/internal/table/pendingrows"
 	"outbox-relay/relay"
 )
 
@@ -100,7 +100,7 @@ func (s ModeSwitch) refuseWritableReplica(ctx context.Context) error {
 
 // checkTables refuses rows in an unknown state, and logs failed rows and doubts about time zone and order.
 func (s ModeSwitch) checkTables(ctx context.Context, log *slog.Logger) error {
-	if err := pendingrows.CheckSwitch(ctx, setup.PollOptions(setup.InMode(s.Config, config.ModePoll), log)); err != nil {
+	if err := poll.CheckSwitch(ctx, setup.PollOptions(setup.InMode(s.Config, config.ModePoll), log)); err != nil {
 		return fmt.Errorf("the mode is unchanged: %w", err)
 	}
 	return nil
@@ -110,7 +110,7 @@ func (s ModeSwitch) toPoll(ctx context.Context) (string, error) {
 	if err := s.refuseVanishedRows(ctx); err != nil {
 		return "", err
 	}
-	marked, err := pendingrows.History{
+	marked, err := poll.History{
 		Keep:    s.Pending == PendingPublish,
 		MayMark: s.Pending == PendingMark || s.Pending == PendingDelete, MayDelete: s.Pending == PendingDelete,
 		Drain: func(ctx context.Context, marked int) error {
@@ -118,7 +118,7 @@ func (s ModeSwitch) toPoll(ctx context.Context) (string, error) {
 			return s.drainBinlog(ctx)
 		},
 	}.Mark(ctx, setup.PollOptions(setup.InMode(s.Config, config.ModePoll), s.Log))
-	if unmarked, ok := errors.AsType[*pendingrows.UnmarkedError](err); ok {
+	if unmarked, ok := errors.AsType[*poll.UnmarkedError](err); ok {
 		return "", s.refusePending(unmarked)
 	}
 	if err != nil {
@@ -132,7 +132,7 @@ func (s ModeSwitch) toPoll(ctx context.Context) (string, error) {
 }
 
 // refusePending says what the operator can do about the rows that are still pending.
-func (s ModeSwitch) refusePending(unmarked *pendingrows.UnmarkedError) error {
+func (s ModeSwitch) refusePending(unmarked *poll.UnmarkedError) error {
 	choice, held := "--pending=mark to mark them as published", ""
 	if unmarked.Deletes {
 		choice = "--pending=delete to delete them for good"
@@ -214,7 +214,7 @@ func (s ModeSwitch) toBinlog(ctx context.Context) (string, error) {
 }
 
 // catchUp runs the relay until it has caught up. In poll mode it returns the last poller.
-func (s ModeSwitch) catchUp(ctx context.Context, cfg *config.Config) (poller *pendingrows.Poller, err error) {
+func (s ModeSwitch) catchUp(ctx context.Context, cfg *config.Config) (poller *poll.Poller, err error) {
 	f := s.Flags
 	f.Sink = setup.SinkKafka
 	f.UntilCaughtUp = true
@@ -227,7 +227,7 @@ func (s ModeSwitch) catchUp(ctx context.Context, cfg *config.Config) (poller *pe
 		return nil, err
 	}
 	if open := o.OpenPoller; open != nil {
-		o.OpenPoller = func(hooks pendingrows.Hooks, reg prometheus.Registerer) (_ *pendingrows.Poller, err error) {
+		o.OpenPoller = func(hooks poll.Hooks, reg prometheus.Registerer) (_ *poll.Poller, err error) {
 			poller, err = open(hooks, reg)
 			return poller, err
 		}

@@ -10,8 +10,8 @@ import (
 	"outbox-relay/internal/app/check"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/mysql/catalog"
+	"outbox-relay/internal/poll"
 	"outbox-relay/internal/table/outbox"
-	"outbox-relay/internal/table/pendingrows"
 )
 
 // The search for rows that polling would not see covers at most so much of the past, and takes at most so long.
@@ -41,7 +41,7 @@ func (s ModeSwitch) refuseVanishedRows(ctx context.Context) error {
 	return nil
 }
 
-func vanishedError(found *pendingrows.Vanished) error {
+func vanishedError(found *poll.Vanished) error {
 	stopped := found.At.Truncate(time.Second).Add(time.Second).UTC().Format(time.RFC3339)
 	var publisher string
 	if found.Committed { // the binlog does not say who deleted them

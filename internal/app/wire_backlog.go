@@ -9,10 +9,10 @@ import (
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/deadletter/backlog"
 	"outbox-relay/internal/mysql/catalog"
+	"outbox-relay/internal/poll"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/readback/sweep"
 	"outbox-relay/internal/table/outbox"
-	"outbox-relay/internal/table/pendingrows"
 	"outbox-relay/relay"
 	"outbox-relay/router"
 )
@@ -20,7 +20,7 @@ import (
 // pendingRows implements relay.Options.PendingRows. The sweeper reports the leftover rows of the tables that it sweeps,
 // and the backlog reports those of the other tables.
 type pendingRows struct {
-	backlog *pendingrows.Backlog
+	backlog *poll.Backlog
 	sweeper *sweep.Sweeper // nil if no table has one
 	rules   outbox.Rules
 	age     time.Duration
@@ -66,7 +66,7 @@ func wireBacklog(o *relay.Options, cfg *config.Config, sweeper *sweep.Sweeper) {
 	if sweeper != nil {
 		options.Overdue = sweeper.Leftovers
 	}
-	backlog := pendingrows.NewBacklog(options)
+	backlog := poll.NewBacklog(options)
 	o.Registerer.MustRegister(backlog)
 	o.Monitor = func(ctx context.Context) { backlog.Run(ctx, cfg.Source.Heartbeat) }
 	if !cfg.Source.Polls() {

@@ -13,7 +13,7 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/app/start"
-	"outbox-relay/internal/table/pendingrows"
+	"outbox-relay/internal/poll"
 	"outbox-relay/relay"
 )
 
@@ -89,8 +89,8 @@ func wirePolling(o *relay.Options, cfg *config.Config, flags setup.RunOptions) {
 	if !options.ReadOnly {
 		options.Marked = o.AfterPublish.Metrics
 	}
-	o.OpenPoller = func(hooks pendingrows.Hooks, reg prometheus.Registerer) (*pendingrows.Poller, error) {
-		return pendingrows.New(options, hooks, reg)
+	o.OpenPoller = func(hooks poll.Hooks, reg prometheus.Registerer) (*poll.Poller, error) {
+		return poll.New(options, hooks, reg)
 	}
 
 	if probe := o.Probe; probe != nil {
@@ -98,7 +98,7 @@ func wirePolling(o *relay.Options, cfg *config.Config, flags setup.RunOptions) {
 		o.Probe = func(ctx context.Context) error {
 			err := probe(ctx)
 			if err == nil && !compared.Load() {
-				compared.Store(pendingrows.WarnOfOtherLeader(ctx, options))
+				compared.Store(poll.WarnOfOtherLeader(ctx, options))
 			}
 			return err
 		}

@@ -7,8 +7,8 @@ import (
 	"fmt"
 	"slices"
 
+	"outbox-relay/internal/kafka/publisher"
 	"outbox-relay/internal/support/stable"
-	"outbox-relay/relay/kafka"
 )
 
 // This file checks that the stored states still belong to the messages in the dead-letter topic. Offsets can mislead:
@@ -22,7 +22,7 @@ import (
 // digest.
 type digest uint64
 
-func digestOf(message kafka.Letter) digest {
+func digestOf(message publisher.Letter) digest {
 	rec := message.Record
 	text := fmt.Appendf(nil, "%d %d %d %s %s",
 		message.Partition, message.Offset, message.Time.UnixMilli(), stable.Quote(rec.Key), HashOf(rec.Value))
@@ -131,7 +131,7 @@ func (q *Queue) verifyChecksums() {
 
 // AckStatus returns whether Kafka has acknowledged the redriven record of a dead letter. alreadyMatched is set if the
 // dead letter's row has already been marked or deleted, as recorded by StoreMatchedThrough.
-func (q *Queue) AckStatus(message kafka.Letter) (_ Ack, alreadyMatched bool) {
+func (q *Queue) AckStatus(message publisher.Letter) (_ Ack, alreadyMatched bool) {
 	return q.acked[digestOf(message)],
 		message.Offset < q.progress.partitions[message.Partition].PublishedChecksum.MatchedBefore
 }

@@ -18,9 +18,9 @@ import (
 	"strings"
 	"time"
 
+	"outbox-relay/internal/kafka/publisher"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay"
-	"outbox-relay/relay/kafka"
 	"outbox-relay/router"
 )
 
@@ -96,7 +96,7 @@ type Entry struct {
 type orderKey struct{ topic, key string }
 
 // IsParked reports whether the row became a dead letter only because an earlier row with its key is a dead letter.
-func (e *Entry) IsParked() bool { return e.Reason == kafka.ReasonParked }
+func (e *Entry) IsParked() bool { return e.Reason == publisher.ReasonParked }
 
 // String describes the dead letter in one line that is safe to print on a terminal.
 func (e *Entry) String() string {
@@ -135,7 +135,7 @@ func Parse(relayName string, message *router.Record) (relay.DeadLetterInfo, bool
 
 // parseEntry builds the Entry of a message, or returns nil if the message is not a dead letter of the relay. It does
 // not set State and ParksKey, which depend on what the consumer group has stored.
-func (o *Options) parseEntry(message kafka.Letter) *Entry {
+func (o *Options) parseEntry(message publisher.Letter) *Entry {
 	rec := message.Record
 	info, ok := Parse(o.Relay, rec)
 	if !ok {

@@ -4,8 +4,8 @@ import (
 	"testing"
 	"time"
 
+	"outbox-relay/internal/kafka/publisher"
 	"outbox-relay/internal/testkit/pinned"
-	"outbox-relay/relay/kafka"
 	"outbox-relay/router"
 )
 
@@ -19,7 +19,7 @@ func TestHashOfADeadLetterIsPinned(t *testing.T) {
 		{Key: []byte(text), Value: []byte(text)},
 		{Value: []byte{}, Headers: []router.Header{{Key: text, Value: []byte(text)}, {Key: "null"}}},
 	} {
-		digests = append(digests, digestOf(kafka.Letter{Partition: 1, Offset: 2, Time: time.UnixMilli(3), Record: rec}))
+		digests = append(digests, digestOf(publisher.Letter{Partition: 1, Offset: 2, Time: time.UnixMilli(3), Record: rec}))
 	}
 	pinned.JSON(t, digests, `[10937270647676588295,10055152401283597024,9798448167739665546]`)
 }

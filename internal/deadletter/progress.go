@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"slices"
 
-	"outbox-relay/relay/kafka"
+	"outbox-relay/internal/kafka/publisher"
 )
 
 // This file defines how the states of dead letters are stored. A consumer group offers only one committed offset and
@@ -28,7 +28,7 @@ type Progress struct {
 }
 
 // partitionState is what the consumer group stores for one partition. The exported fields are the JSON in the metadata
-// ([kafka.Place.Note]). In their names, "Published" means redriven.
+// ([publisher.Place.Note]). In their names, "Published" means redriven.
 type partitionState struct {
 	// offset is the committed offset. Every complete dead letter before it is redriven, unless it is listed as discarded.
 	// The relay releases a parked key once this offset is past the key's last dead letter.
@@ -55,9 +55,9 @@ type partitionState struct {
 	DiscardedChecksum setChecksum `json:"discarded_receipt,omitzero"`
 }
 
-// NewProgress decodes the committed offsets and their metadata, as returned by [kafka.Letters.Places]. If nothing is
+// NewProgress decodes the committed offsets and their metadata, as returned by [publisher.Letters.Places]. If nothing is
 // stored for a partition, all its dead letters are pending.
-func NewProgress(o Options, stored map[int32]kafka.Place) (*Progress, error) {
+func NewProgress(o Options, stored map[int32]publisher.Place) (*Progress, error) {
 	p := &Progress{options: o, partitions: map[int32]partitionState{}}
 	for partition, s := range stored {
 		decoded := partitionState{offset: s.Offset}
@@ -82,7 +82,7 @@ func (p *Progress) HasDiscards() bool {
 
 // Classify returns the Entry of a message, with its state. It returns nil if the message is not a dead letter of the
 // relay.
-func (p *Progress) Classify(message kafka.Letter) *Entry {
+func (p *Progress) Classify(message publisher.Letter) *Entry {
 	e := p.options.parseEntry(message)
 	if e == nil {
 		return nil

@@ -3,7 +3,7 @@ package deadletter
 import (
 	"testing"
 
-	"outbox-relay/relay/kafka"
+	"outbox-relay/internal/kafka/publisher"
 )
 
 func TestWhichStoredStatesHaveDiscards(t *testing.T) {
@@ -15,7 +15,7 @@ func TestWhichStoredStatesHaveDiscards(t *testing.T) {
 		`{"unpublishable_before":1}`:       true,
 		`{"discarded_runs":{"too_large":"AAMA/P8DqQIBAAD//w=="}}`: true,
 	} {
-		p, err := NewProgress(Options{}, map[int32]kafka.Place{0: {Offset: 3}, 1: {Offset: 3, Note: note}})
+		p, err := NewProgress(Options{}, map[int32]publisher.Place{0: {Offset: 3}, 1: {Offset: 3, Note: note}})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -8,7 +8,7 @@ import (
 	"maps"
 	"slices"
 
-	"outbox-relay/relay/kafka"
+	"outbox-relay/internal/kafka/publisher"
 )
 
 // This file has Queue, through which the dead-letter commands and fix read dead letters and change their states. The
@@ -33,12 +33,12 @@ const (
 // pending dead letters frees space.
 var ErrMetadataFull = errors.New("too many dead letters would be resolved while an earlier one is still pending")
 
-// TopicStore gives access to a dead-letter topic and its consumer group. [kafka.Letters] implements it.
+// TopicStore gives access to a dead-letter topic and its consumer group. [publisher.Letters] implements it.
 type TopicStore interface {
 	// Read calls receive for the selected messages, partition by partition and in offset order.
-	Read(ctx context.Context, what kafka.Reading, receive func(kafka.Letter) error) error
+	Read(ctx context.Context, what publisher.Reading, receive func(publisher.Letter) error) error
 	// Places returns the committed offset and the note of each partition.
-	Places(ctx context.Context) (map[int32]kafka.Place, error)
+	Places(ctx context.Context) (map[int32]publisher.Place, error)
 	// Annotate commits the offset and the note of one partition.
 	Annotate(partition int32, offset int64, metadata string) error
 }
@@ -90,7 +90,7 @@ func Open(ctx context.Context, o Options, topic TopicStore) (*Queue, error) {
 
 // List calls visit for every dead letter that the topic retains, in any state, partition by partition.
 func (q *Queue) List(ctx context.Context, visit func(*Entry) error) error {
-	return q.Read(ctx, kafka.Reading{All: true}, func(e *Entry, _ kafka.Letter) error { return visit(e) })
+	return q.Read(ctx, publisher.Reading{All: true}, func(e *Entry, _ publisher.Letter) error { return visit(e) })
 }
 
 // Read is like List, but it reads only the part of the topic that what selects, and also passes each message to visit.
@@ -98,8 +98,8 @@ func (q *Queue) List(ctx context.Context, visit func(*Entry) error) error {
 //
 // Both methods add each dead letter that they see for the first time to q.summaries, and advance q.endOffsets. The
 // summaries stay in offset order, because only a message at or after the end offset counts as new.
-func (q *Queue) Read(ctx context.Context, what kafka.Reading, visit func(*Entry, kafka.Letter) error) error {
-	return q.topic.Read(ctx, what, func(message kafka.Letter) error {
+func (q *Queue) Read(ctx context.Context, what publisher.Reading, visit func(*Entry, publisher.Letter) error) error {
+	return q.topic.Read(ctx, what, func(message publisher.Letter) error {
 		p := message.Partition
 		isNew := message.Offset >= q.endOffsets[p]
 		q.endOffsets[p] = max(q.endOffsets[p], message.Offset+1)

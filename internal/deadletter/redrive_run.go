@@ -6,8 +6,8 @@ import (
 	"maps"
 	"slices"
 
+	"outbox-relay/internal/kafka/publisher"
 	"outbox-relay/relay"
-	"outbox-relay/relay/kafka"
 	"outbox-relay/router"
 )
 
@@ -127,8 +127,8 @@ func (q *Queue) ReachedEnd() bool {
 // Run processes the pending dead letters in the part of the topic that what selects. It does not wait for new dead
 // letters, but can be called again. If it fails, the states that flush has reached are saved. If reading or preparing
 // fails, the unfinished batch is not sent, and its dead letters stay pending.
-func (p *RedriveRun) Run(ctx context.Context, what kafka.Reading) error {
-	err := p.queue.Read(ctx, what, func(e *Entry, message kafka.Letter) error { return p.addToBatch(ctx, e, message) })
+func (p *RedriveRun) Run(ctx context.Context, what publisher.Reading) error {
+	err := p.queue.Read(ctx, what, func(e *Entry, message publisher.Letter) error { return p.addToBatch(ctx, e, message) })
 	if err == nil {
 		err = p.flush(ctx)
 	}
@@ -146,7 +146,7 @@ func (p *RedriveRun) Run(ctx context.Context, what kafka.Reading) error {
 
 // addToBatch prepares the records of a pending dead letter and adds it to the batch. It first flushes the batch if that
 // is full or belongs to another partition.
-func (p *RedriveRun) addToBatch(ctx context.Context, e *Entry, message kafka.Letter) error {
+func (p *RedriveRun) addToBatch(ctx context.Context, e *Entry, message publisher.Letter) error {
 	if !e.State.IsPending() {
 		return nil
 	}

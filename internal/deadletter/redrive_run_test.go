@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"outbox-relay/relay/kafka"
+	"outbox-relay/internal/kafka/publisher"
 	"outbox-relay/router"
 )
 
@@ -22,35 +22,35 @@ type memory struct {
 	t       *testing.T
 	words   []string
 	parks   bool
-	place   kafka.Place
+	place   publisher.Place
 	sent    []int
 	sends   int
 	downFor int // if positive, the offset at which Kafka fails
 }
 
-func (m *memory) Read(_ context.Context, _ kafka.Reading, receive func(kafka.Letter) error) error {
+func (m *memory) Read(_ context.Context, _ publisher.Reading, receive func(publisher.Letter) error) error {
 	reasons := map[byte]string{'p': "parked", 'u': "invalid_headers", 'r': "too_large"}
 	for offset, word := range m.words {
 		rec := &router.Record{Key: []byte(word[:1]), Value: []byte(strconv.Itoa(offset)), Headers: []router.Header{
 			{Key: "dead-letter-reason", Value: []byte(reasons[word[1]])},
 			{Key: "dead-letter-topic", Value: strconv.AppendBool(nil, word[0] >= 'x')},
 		}}
-		if err := receive(kafka.Letter{Offset: int64(offset), Record: rec}); err != nil {
+		if err := receive(publisher.Letter{Offset: int64(offset), Record: rec}); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (m *memory) Places(context.Context) (map[int32]kafka.Place, error) {
-	return map[int32]kafka.Place{0: m.place}, nil
+func (m *memory) Places(context.Context) (map[int32]publisher.Place, error) {
+	return map[int32]publisher.Place{0: m.place}, nil
 }
 
 func (m *memory) Annotate(_ int32, offset int64, note string) error {
 	if len(note) > maxMetadataBytes {
 		m.t.Fatalf("a note has %d bytes", len(note))
 	}
-	m.place = kafka.Place{Offset: offset, Note: note}
+	m.place = publisher.Place{Offset: offset, Note: note}
 	return nil
 }
 
@@ -87,7 +87,7 @@ func (m *memory) fix(giveUp bool) error {
 		}
 		return r
 	}
-	return m.open().NewRedriveRun(m, Plan{RepairOptions: remedy}).Run(m.t.Context(), kafka.Reading{All: true})
+	return m.open().NewRedriveRun(m, Plan{RepairOptions: remedy}).Run(m.t.Context(), publisher.Reading{All: true})
 }
 
 // states has . for waiting, = for redriven, + for repaired and - for given up.
@@ -188,7 +188,7 @@ func TestOnlyStatesThatKeepAlternatingFillTheNote(t *testing.T) {
 }
 
 func TestTheListedDiscardsOfAnEarlierReleaseSurviveASave(t *testing.T) {
-	m := &memory{t: t, words: []string{"br", "ap", "ar+"}, place: kafka.Place{Note: `{"discarded":[1]}`}}
+	m := &memory{t: t, words: []string{"br", "ap", "ar+"}, place: publisher.Place{Note: `{"discarded":[1]}`}}
 	if err := m.fix(false); err != nil || m.states() != ".-+" || !slices.Equal(m.sent, []int{2}) {
 		t.Errorf("sent %v, with the states %s: %v", m.sent, m.states(), err)
 	}
@@ -196,7 +196,7 @@ func TestTheListedDiscardsOfAnEarlierReleaseSurviveASave(t *testing.T) {
 
 func TestADamagedNoteIsAnError(t *testing.T) {
 	for _, note := range []string{"{", `{"repaired":"?"}`, `{"repaired":"AAAA"}`, `{"discarded_runs":{"parked":7}}`} {
-		if _, err := NewProgress(Options{}, map[int32]kafka.Place{0: {Note: note}}); err == nil {
+		if _, err := NewProgress(Options{}, map[int32]publisher.Place{0: {Note: note}}); err == nil {
 			t.Errorf("%s was accepted", note)
 		}
 	}
@@ -210,7 +210,7 @@ func TestARowWithTwoDeadLettersIsSentOnce(t *testing.T) {
 		return RepairOptions{Corrected: []*router.Record{row, nil, row}[e.Location.Offset]}
 	}
 
-	err := m.open().NewRedriveRun(m, Plan{RepairOptions: remedy}).Run(t.Context(), kafka.Reading{All: true})
+	err := m.open().NewRedriveRun(m, Plan{RepairOptions: remedy}).Run(t.Context(), publisher.Reading{All: true})
 	if err != nil || m.states() != "+=+" || !slices.Equal(m.sent, []int{0, 1}) {
 		t.Errorf("sent %v, with the states %s: %v", m.sent, m.states(), err)
 	}

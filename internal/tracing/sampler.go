@@ -10,8 +10,8 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/value"
+	"outbox-relay/internal/kafka/publisher"
 	"outbox-relay/internal/support/tracetext"
-	"outbox-relay/relay/kafka"
 	"outbox-relay/router"
 )
 
@@ -126,9 +126,9 @@ type observer struct {
 }
 
 // Observer returns the observer for one publisher of the named relay.
-func (t *Tracer) Observer(relay string) kafka.Observer { return &observer{tracer: t, relay: relay} }
+func (t *Tracer) Observer(relay string) publisher.Observer { return &observer{tracer: t, relay: relay} }
 
-func (o *observer) Appended(a kafka.Appended) {
+func (o *observer) Appended(a publisher.Appended) {
 	if len(o.held) >= o.tracer.maxHeld {
 		o.tracer.dropped.Inc()
 		return

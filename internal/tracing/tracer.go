@@ -25,7 +25,7 @@ import (
 	semconv "go.opentelemetry.io/otel/semconv/v1.43.0"
 	"go.opentelemetry.io/otel/trace"
 
-	"outbox-relay/relay/kafka"
+	"outbox-relay/internal/kafka/publisher"
 )
 
 const (
@@ -62,7 +62,7 @@ type Tracer struct {
 
 // delivery is a span that waits for export.
 type delivery struct {
-	kafka.Appended
+	publisher.Appended
 	relay string
 	end   time.Time
 }

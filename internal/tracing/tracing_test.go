@@ -20,10 +20,10 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
 	"outbox-relay/config"
+	"outbox-relay/internal/kafka/publisher"
 	"outbox-relay/internal/testkit/instructions"
 	"outbox-relay/internal/testkit/otlptest"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay/kafka"
 	"outbox-relay/router"
 )
 
@@ -101,7 +101,7 @@ func deliver(t *Tracer, n int) {
 	row, rec := input(parent)
 	trace, o := string(t.Sampler().Sample(row, rec, 1)), t.Observer("orders")
 	for range n {
-		o.Appended(kafka.Appended{Trace: trace, Topic: "t"})
+		o.Appended(publisher.Appended{Trace: trace, Topic: "t"})
 	}
 	o.Delivered()
 }
@@ -163,7 +163,7 @@ func TestWhichRowsGetASpan(t *testing.T) {
 			row, rec := input(c.column, c.headers...)
 			if trace := tracer.Sampler().Sample(row, rec, time.Now().Add(time.Hour).UnixMicro()); trace != nil {
 				o := tracer.Observer("orders")
-				o.Appended(kafka.Appended{Trace: string(trace), Topic: "t", Offset: -1})
+				o.Appended(publisher.Appended{Trace: string(trace), Topic: "t", Offset: -1})
 				o.Delivered()
 			}
 			finish(tracer)
@@ -292,7 +292,7 @@ func TestAnUncommittedRecordGetsNoSpan(t *testing.T) {
 	var receiver otlptest.Receiver
 	tracer := start(t, serve(t, &receiver), t.Output())
 	row, rec := input(parent)
-	tracer.Observer("orders").Appended(kafka.Appended{Trace: string(tracer.Sampler().Sample(row, rec, 1))})
+	tracer.Observer("orders").Appended(publisher.Appended{Trace: string(tracer.Sampler().Sample(row, rec, 1))})
 	deliver(tracer, 1) // the next session publishes it again
 	finish(tracer)
 	if spans := receiver.Spans(); len(spans) != 1 {

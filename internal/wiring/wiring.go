@@ -7,7 +7,7 @@ import (
 
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/cleanup"
-	"outbox-relay/internal/poisonrows"
+	"outbox-relay/internal/permit"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/problem/rowlist"
@@ -37,7 +37,7 @@ type Relay struct {
 	// they cannot even be published. It blocks for the network.
 	DeadLetterACLs func(ctx context.Context, rule int) (grants problem.Steps, unwritable bool)
 	// StandIns reads the rows of a permit from their tables.
-	StandIns poisonrows.VersionReader
+	StandIns permit.VersionReader
 	// StoreInKafka is set if the checkpoint is stored in a Kafka topic.
 	StoreInKafka bool
 	// Brokers are the addresses in kafka.brokers, which the status displays.

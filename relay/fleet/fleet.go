@@ -14,7 +14,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"outbox-relay/internal/poisonrows"
+	"outbox-relay/internal/permit"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/relay"
@@ -27,8 +27,8 @@ type Runner interface {
 	Pause(ctx context.Context) (string, error)
 	Resume(ctx context.Context) (string, error)
 	Skip(ctx context.Context, position string, how relay.SkipOptions) (string, error)
-	Retry(ctx context.Context, position string, permit *poisonrows.Permit) (string, error)
-	SkipTopic(ctx context.Context, topic string, deadLetter bool, permit *poisonrows.Permit) (string, error)
+	Retry(ctx context.Context, position string, permit *permit.Permit) (string, error)
+	SkipTopic(ctx context.Context, topic string, deadLetter bool, permit *permit.Permit) (string, error)
 	Dismiss(ctx context.Context, id string) (string, error)
 }
 
@@ -198,13 +198,13 @@ func (m *Member) Skip(ctx context.Context, position string, how relay.SkipOption
 }
 
 // Retry tries the halted row of the running relay again; see relay.Relay.Retry.
-func (m *Member) Retry(ctx context.Context, position string, permit *poisonrows.Permit) (string, error) {
+func (m *Member) Retry(ctx context.Context, position string, permit *permit.Permit) (string, error) {
 	return m.control(func(r Runner) (string, error) { return r.Retry(ctx, position, permit) })
 }
 
 // SkipTopic discards the rows that wait for a stalled topic; see relay.Relay.SkipTopic.
 func (m *Member) SkipTopic(
-	ctx context.Context, topic string, deadLetter bool, permit *poisonrows.Permit,
+	ctx context.Context, topic string, deadLetter bool, permit *permit.Permit,
 ) (string, error) {
 	return m.control(func(r Runner) (string, error) { return r.SkipTopic(ctx, topic, deadLetter, permit) })
 }

@@ -7,17 +7,17 @@ import (
 
 	"outbox-relay/internal/kafka/admin"
 	"outbox-relay/internal/kafka/conn"
+	"outbox-relay/internal/kafka/publisher"
 	"outbox-relay/internal/kafka/stall"
 	"outbox-relay/internal/testkit/golden"
 	"outbox-relay/relay"
-	"outbox-relay/relay/kafka"
 )
 
 func TestStatusGolden(t *testing.T) {
 	t.Parallel()
 	needed := admin.Publishing("outbox.event.")
 	needed.Prefixed = true
-	sink := &Sink{options: kafka.Options{
+	sink := &Sink{options: publisher.Options{
 		Brokers: []string{golden.Broker}, SASL: conn.SASL{Mechanism: "scram-sha-512", User: "relay"},
 		Relay: admin.Relay{Name: "orders", Needs: func() []admin.ACL { return []admin.ACL{needed} }},
 	}}
@@ -35,7 +35,7 @@ func TestStatusGolden(t *testing.T) {
 			},
 			{"The timestamp is too old", "invalid_timestamp", 412, sarama.ErrInvalidTimestamp},
 			{"The broker finds the record invalid", "refused", 412, sarama.ErrInvalidRecord},
-			{"Too many keys are parked", kafka.ReasonParked, 412, kafka.ErrParkedKeys},
+			{"Too many keys are parked", publisher.ReasonParked, 412, publisher.ErrParkedKeys},
 		} {
 			s.Sample(c.title, func(tr *golden.Trouble) { tr.Poison = rejection(sink, c.reason, c.size, c.err) })
 		}
@@ -45,7 +45,7 @@ func TestStatusGolden(t *testing.T) {
 		const wholeTopic, brokersFault = true, false
 		s.Sample("Three topics have lost their ACL", func(tr *golden.Trouble) {
 			for _, topic := range []string{golden.Topic, "outbox.event.payment", "outbox.event.refund"} {
-				addStall(tr, sink, kafka.Stall{Topic: topic, Reason: kafka.StallNotAuthorized}, wholeTopic)
+				addStall(tr, sink, publisher.Stall{Topic: topic, Reason: publisher.StallNotAuthorized}, wholeTopic)
 			}
 		})
 		for _, c := range []struct {
@@ -53,25 +53,25 @@ func TestStatusGolden(t *testing.T) {
 			denied        bool
 			err           error
 		}{
-			{"The topic does not exist", kafka.StallMissing, wholeTopic, nil},
-			{"The user may not write", kafka.StallNotAuthorized, wholeTopic, nil},
-			{"The user may not create the topic", kafka.StallCreation, wholeTopic, sarama.ErrTopicAuthorizationFailed},
-			{"The topic cannot be created", kafka.StallCreation, wholeTopic, sarama.ErrInvalidReplicationFactor},
-			{"A setting is not supported", kafka.StallConfiguration, wholeTopic, sarama.ErrUnsupportedCompressionType},
-			{"A policy rejects the records", kafka.StallPolicy, wholeTopic, sarama.ErrPolicyViolation},
-			{"A partition has no leader", kafka.StallNoLeader, brokersFault, nil},
-			{"Too few replicas are in sync", kafka.StallReplicas, brokersFault, nil},
-			{"There is no producer id", kafka.StallProducerID, brokersFault, sarama.ErrClusterAuthorizationFailed},
-			{"The leader cannot be reached", kafka.StallUnreachable, brokersFault, golden.Refused()},
-			{"The leader keeps failing", kafka.StallFailing, brokersFault, sarama.ErrKafkaStorageError},
+			{"The topic does not exist", publisher.StallMissing, wholeTopic, nil},
+			{"The user may not write", publisher.StallNotAuthorized, wholeTopic, nil},
+			{"The user may not create the topic", publisher.StallCreation, wholeTopic, sarama.ErrTopicAuthorizationFailed},
+			{"The topic cannot be created", publisher.StallCreation, wholeTopic, sarama.ErrInvalidReplicationFactor},
+			{"A setting is not supported", publisher.StallConfiguration, wholeTopic, sarama.ErrUnsupportedCompressionType},
+			{"A policy rejects the records", publisher.StallPolicy, wholeTopic, sarama.ErrPolicyViolation},
+			{"A partition has no leader", publisher.StallNoLeader, brokersFault, nil},
+			{"Too few replicas are in sync", publisher.StallReplicas, brokersFault, nil},
+			{"There is no producer id", publisher.StallProducerID, brokersFault, sarama.ErrClusterAuthorizationFailed},
+			{"The leader cannot be reached", publisher.StallUnreachable, brokersFault, golden.Refused()},
+			{"The leader keeps failing", publisher.StallFailing, brokersFault, sarama.ErrKafkaStorageError},
 		} {
 			s.Sample(c.title, func(tr *golden.Trouble) {
-				addStall(tr, sink, kafka.Stall{Topic: golden.Topic, Reason: c.reason, Err: c.err}, c.denied)
+				addStall(tr, sink, publisher.Stall{Topic: golden.Topic, Reason: c.reason, Err: c.err}, c.denied)
 			})
 		}
 		s.Sample("A poison row blocks a partition", func(tr *golden.Trouble) {
 			tr.Poison = rejection(sink, "refused", 412, sarama.ErrInvalidRecord)
-			addStall(tr, sink, kafka.Stall{Topic: golden.Topic, Reason: kafka.StallPoison}, brokersFault)
+			addStall(tr, sink, publisher.Stall{Topic: golden.Topic, Reason: publisher.StallPoison}, brokersFault)
 		})
 		s.Wording("relay", "awaitSchema")
 		s.Wording("relay", "whyBlocked")
@@ -79,14 +79,14 @@ func TestStatusGolden(t *testing.T) {
 }
 
 func rejection(sink *Sink, reason string, size int, err error) *relay.Poison {
-	return sink.relayPoison(&kafka.PoisonError{
+	return sink.relayPoison(&publisher.PoisonError{
 		Reason: reason, Topic: golden.Topic, Partition: 2, Table: golden.Table, ID: "1042",
 		Position: golden.Transaction + "#0", Size: size, Err: err,
 	})
 }
 
 // addStall makes rows wait for a topic. Unless the topic itself is the cause, only one of its partitions is stalled.
-func addStall(tr *golden.Trouble, sink *Sink, stalled kafka.Stall, denied bool) {
+func addStall(tr *golden.Trouble, sink *Sink, stalled publisher.Stall, denied bool) {
 	const brokers, rows = 3, 52
 	stalled.Since = golden.Began
 	if !denied {

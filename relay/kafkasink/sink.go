@@ -1,4 +1,4 @@
-// Package kafkasink adapts a kafka.Publisher to the relay.Sink interface, so that neither package has to import the
+// Package kafkasink adapts a publisher.Publisher to the relay.Sink interface, so that neither package has to import the
 // other. It translates the publisher's errors and statistics, and adds the steps that an operator should take.
 //
 // [Sink] delivers at least once, and [Transactional] exactly once. Return either from relay.Options.OpenSink.
@@ -11,30 +11,30 @@ import (
 
 	"outbox-relay/internal/kafka/admin"
 	"outbox-relay/internal/kafka/conn"
+	"outbox-relay/internal/kafka/publisher"
 	"outbox-relay/internal/problem"
 	"outbox-relay/relay"
-	"outbox-relay/relay/kafka"
 	"outbox-relay/router"
 )
 
-// Sink implements [relay.Sink] with a [kafka.Publisher]. It serves one session: Run may be called once.
+// Sink implements [relay.Sink] with a [publisher.Publisher]. It serves one session: Run may be called once.
 type Sink struct {
-	publisher *kafka.Publisher
-	options   kafka.Options
+	publisher *publisher.Publisher
+	options   publisher.Options
 }
 
 var _ relay.Sink = (*Sink)(nil)
 
 // New validates the options and starts nothing. The hooks replace the options Acked, Judge, Poisoned, Allowed and Lost.
 // Judge and Allowed may be nil.
-func New(o kafka.Options, hooks relay.SinkHooks) (*Sink, error) {
+func New(o publisher.Options, hooks relay.SinkHooks) (*Sink, error) {
 	if o.Coordinator != nil {
 		return nil, errors.New("kafkasink: options with a Coordinator need NewTransactional")
 	}
 	return newSink(o, hooks)
 }
 
-func newSink(o kafka.Options, hooks relay.SinkHooks) (*Sink, error) {
+func newSink(o publisher.Options, hooks relay.SinkHooks) (*Sink, error) {
 	s := new(Sink) // the hooks below need s, which is complete by the time they are called
 	o.Acked = hooks.Acked
 	o.Allowed = hooks.Allowed
@@ -42,16 +42,16 @@ func newSink(o kafka.Options, hooks relay.SinkHooks) (*Sink, error) {
 	o.Judge = nil
 	o.Lost = hooks.Lost
 	if hooks.Poisoned != nil {
-		o.Poisoned = func(e *kafka.PoisonError) { hooks.Poisoned(s.relayPoison(e)) }
+		o.Poisoned = func(e *publisher.PoisonError) { hooks.Poisoned(s.relayPoison(e)) }
 	}
 	if hooks.Judge != nil {
-		o.Judge = func(e *kafka.PoisonError, rec *router.Record) kafka.Judgement {
+		o.Judge = func(e *publisher.PoisonError, rec *router.Record) publisher.Judgement {
 			instead, drop := hooks.Judge(s.relayPoison(e), rec)
-			return kafka.Judgement{Instead: instead, Drop: drop}
+			return publisher.Judgement{Instead: instead, Drop: drop}
 		}
 	}
 
-	p, err := kafka.New(o)
+	p, err := publisher.New(o)
 	if err != nil {
 		return nil, err
 	}
@@ -104,7 +104,7 @@ func (s *Sink) Stats() relay.SinkStats {
 
 // recovered reports whether the last error is over: a broker has responded since, every record that was waiting at the
 // time is acknowledged, and nothing holds back newer records.
-func recovered(s *kafka.Stats, now time.Time) bool {
+func recovered(s *publisher.Stats, now time.Time) bool {
 	hindered := len(s.Stalled) > 0 || s.Throttled || s.NoProducerID != nil
 	return !hindered && s.LastAnswer.After(s.LastErrorAt) && s.OldestAge < now.Sub(s.LastErrorAt)
 }
@@ -113,7 +113,7 @@ func recovered(s *kafka.Stats, now time.Time) bool {
 // example if Kafka rejected a checkpoint. That error is not about the current record, which must not be treated as
 // poison because of it.
 func (s *Sink) recordError(err error) error {
-	if bad, ok := errors.AsType[*kafka.PoisonError](err); ok && !errors.Is(err, kafka.ErrClosed) {
+	if bad, ok := errors.AsType[*publisher.PoisonError](err); ok && !errors.Is(err, publisher.ErrClosed) {
 		return s.relayPoison(bad)
 	}
 	return sinkError(err)
@@ -121,8 +121,8 @@ func (s *Sink) recordError(err error) error {
 
 // relayPoison translates the publisher's rejection of a record. A record that came through Refuse gets its original
 // Poison back, unless the limit on parked keys is what stopped the record.
-func (s *Sink) relayPoison(e *kafka.PoisonError) *relay.Poison {
-	tooManyParked := errors.Is(e, kafka.ErrParkedKeys)
+func (s *Sink) relayPoison(e *publisher.PoisonError) *relay.Poison {
+	tooManyParked := errors.Is(e, publisher.ErrParkedKeys)
 	if own, ok := errors.AsType[*relay.Poison](e.Err); ok && !tooManyParked {
 		return own
 	}

@@ -7,9 +7,9 @@ import (
 
 	"outbox-relay/internal/kafka/admin"
 	"outbox-relay/internal/kafka/kafkaread"
+	"outbox-relay/internal/kafka/publisher"
 	"outbox-relay/internal/kafka/stall"
 	"outbox-relay/internal/problem"
-	"outbox-relay/relay/kafka"
 )
 
 // Isolator returns the interface through which the relay takes back the records of stalled topics, so that those
@@ -18,9 +18,9 @@ func (s *Sink) Isolator() stall.Sink { return s.publisher.Isolator() }
 
 // stallProblem returns the problem that says since when a topic is stalled, why, and what to do. brokers is the number
 // of brokers in the cluster.
-func (s *Sink) stallProblem(stall kafka.Stall, brokers int) problem.Problem {
+func (s *Sink) stallProblem(stall publisher.Stall, brokers int) problem.Problem {
 	where := stall.Topic
-	if n := len(stall.Partitions); n > 0 && stall.Reason != kafka.StallNotAuthorized { // an ACL covers the whole topic
+	if n := len(stall.Partitions); n > 0 && stall.Reason != publisher.StallNotAuthorized { // an ACL covers the whole topic
 		where += fmt.Sprintf(" (%d of its partitions)", n)
 	}
 
@@ -29,7 +29,7 @@ func (s *Sink) stallProblem(stall kafka.Stall, brokers int) problem.Problem {
 		p = p.After("stalled since " + stall.Since.UTC().Format(time.RFC3339) + ": ")
 	}
 	p.Reason, p.Topic, p.Since = stall.Reason, stall.Topic, stall.Since.UTC()
-	if stall.Reason == kafka.StallPoison {
+	if stall.Reason == publisher.StallPoison {
 		// Once the relay has halted at the poison row, this stall is only an effect of that halt.
 		return p.Following(problem.Halts, problem.Implied)
 	}
@@ -37,7 +37,7 @@ func (s *Sink) stallProblem(stall kafka.Stall, brokers int) problem.Problem {
 }
 
 // stallCause returns the problem for the reason of a stall. Its text completes a sentence that begins with "topic X".
-func (s *Sink) stallCause(stall kafka.Stall, brokers int) problem.Problem {
+func (s *Sink) stallCause(stall publisher.Stall, brokers int) problem.Problem {
 	o := &s.options
 	commands := s.commands()
 	create := problem.Run(problem.Fix, "create it with",
@@ -55,13 +55,13 @@ func (s *Sink) stallCause(stall kafka.Stall, brokers int) problem.Problem {
 	}
 
 	switch stall.Reason {
-	case kafka.StallMissing:
+	case publisher.StallMissing:
 		create.Text = "if the topic's name is correct, create it with" // nobody would read a misspelled topic
 		if o.CreateTopics.ByBroker && !o.CreateTopics.Enabled {
 			return stalled("does not exist and the broker has not created it (auto.create.topics.enable)", create)
 		}
 		return stalled("does not exist", create)
-	case kafka.StallCreation:
+	case publisher.StallCreation:
 		if kafkaread.InvalidName(stall.Err) { // nobody could create it
 			return because("cannot be created", problem.Do("give these rows another topic in their rule, for example "+
 				"with the filter |replace, and reload; Kafka treats . and _ in a name as the same character").Restarting())
@@ -72,21 +72,21 @@ func (s *Sink) stallCause(stall kafka.Stall, brokers int) problem.Problem {
 		}
 		return because("cannot be created",
 			problem.Do("correct kafka.create_topics (-1 uses the broker's default) and restart").Restarting(), create)
-	case kafka.StallNotAuthorized:
+	case publisher.StallNotAuthorized:
 		return stalled("is not writable by this user", commands.AllowSteps(stall.Topic, admin.Write)...)
-	case kafka.StallNoLeader:
+	case publisher.StallNoLeader:
 		return stalled("has no leader", problem.Do("start the brokers that hold its replicas"))
-	case kafka.StallReplicas:
+	case publisher.StallReplicas:
 		return stalled("cannot be replicated, because a replica is slow or too few replicas are in sync",
 			problem.Do("start any missing brokers, and check those that are slow or frozen"))
-	case kafka.StallProducerID:
+	case publisher.StallProducerID:
 		return because("is waiting for a producer id")
-	case kafka.StallPoison:
+	case publisher.StallPoison:
 		return stalled("is blocked by a poison record, at which the relay halts",
 			problem.Do("wait for the halt, and then look at the status again, which will show the row and the steps for it"))
-	case kafka.StallFailing:
+	case publisher.StallFailing:
 		return because("cannot be written", problem.Do("see the log of the broker that is its leader"))
-	case kafka.StallUnreachable:
+	case publisher.StallUnreachable:
 		p := because("cannot be written, because a leader is unreachable")
 		p.Effects = append(p.Effects, "if that broker has failed, Kafka usually elects new leaders within 20 seconds")
 		return p

@@ -9,9 +9,9 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/checkpoint/kafkastore"
 	"outbox-relay/internal/kafka/conn"
+	"outbox-relay/internal/kafka/publisher"
 	"outbox-relay/internal/kafka/txn"
 	"outbox-relay/relay"
-	"outbox-relay/relay/kafka"
 	"outbox-relay/router"
 )
 
@@ -27,7 +27,7 @@ var _ relay.Transactional = (*Transactional)(nil)
 
 // NewTransactional is like [New]. o.Coordinator must come from the session's [kafkastore.Store], and name and topic
 // are that store's relay name and checkpoint topic.
-func NewTransactional(o kafka.Options, hooks relay.SinkHooks, name, topic string) (*Transactional, error) {
+func NewTransactional(o publisher.Options, hooks relay.SinkHooks, name, topic string) (*Transactional, error) {
 	if o.Coordinator == nil || name == "" || topic == "" {
 		return nil, errors.New("kafkasink: transactions need a Coordinator, a relay name and a checkpoint topic")
 	}

@@ -10,8 +10,8 @@ import (
 	"github.com/IBM/sarama"
 
 	"outbox-relay/internal/adopt/watch"
+	"outbox-relay/internal/kafka/publisher"
 	"outbox-relay/internal/support/tracetext"
-	"outbox-relay/relay/kafka"
 	"outbox-relay/router"
 )
 
@@ -189,7 +189,7 @@ func (p *pair) place(rec *router.Record) {
 
 	placed := map[string]int32{}
 	for _, name := range partitioners {
-		placed[name] = kafka.Options{Partitioner: name}.PartitionOf(&trial, p.partitions)
+		placed[name] = publisher.Options{Partitioner: name}.PartitionOf(&trial, p.partitions)
 		if placed[name] == router.AnyPartition {
 			return
 		}

@@ -15,8 +15,8 @@ import (
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/app/start"
 	"outbox-relay/internal/kafka/conn"
+	"outbox-relay/internal/poll"
 	"outbox-relay/internal/problem/checks"
-	"outbox-relay/internal/table/pendingrows"
 	"outbox-relay/router"
 )
 
@@ -220,7 +220,7 @@ func withItem(items []preflight.Item, item preflight.Item) []preflight.Item {
 
 // checkPolling returns the items of the source in poll mode.
 func checkPolling(ctx context.Context, cfg *config.Config) []preflight.Item {
-	server, results, err := pendingrows.Check(ctx, setup.PollOptions(cfg, nil))
+	server, results, err := poll.Check(ctx, setup.PollOptions(cfg, nil))
 	if err != nil {
 		return []preflight.Item{areaSource.unreachable(checks.Login, err)}
 	}
@@ -238,5 +238,5 @@ func checkBacklog(ctx context.Context, cfg *config.Config) []preflight.Item {
 	if cfg.Source.Polls() || !setup.WritesRows(setup.MarkRules(cfg)) {
 		return nil
 	}
-	return areaBacklog.items(pendingrows.CheckBacklog(ctx, setup.PollOptions(cfg, nil)))
+	return areaBacklog.items(poll.CheckBacklog(ctx, setup.PollOptions(cfg, nil)))
 }

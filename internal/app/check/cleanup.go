@@ -17,12 +17,12 @@ import (
 	"outbox-relay/internal/kafka/kafkaread"
 	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/servercheck"
+	"outbox-relay/internal/poll"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/checks"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/table/gaps"
 	"outbox-relay/internal/table/outbox"
-	"outbox-relay/internal/table/pendingrows"
 	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/router"
 )
@@ -61,7 +61,7 @@ func checkLeftovers(ctx context.Context, cfg *config.Config) []preflight.Item {
 	passed := *cfg
 	passed.Tables = slices.DeleteFunc(slices.Clone(cfg.Tables), func(t config.Table) bool { return awaitsSnapshot(t, c) })
 	pendingFor := func(least time.Duration) []checks.Result {
-		return pendingrows.CheckLeftovers(ctx, setup.PollOptions(&passed, nil), max(age, least))
+		return poll.CheckLeftovers(ctx, setup.PollOptions(&passed, nil), max(age, least))
 	}
 	discardedLetters := func() bool { return hasDiscardedDeadLetters(ctx, cfg) }
 	return areaMarking.items(withoutDiscarded(pendingFor, discardedLetters, setup.MarkRules(cfg), c))

@@ -11,9 +11,9 @@ import (
 	"outbox-relay/internal/app/inspect"
 	"outbox-relay/internal/app/preflight"
 	"outbox-relay/internal/app/setup"
+	"outbox-relay/internal/poll"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/checks"
-	"outbox-relay/internal/table/pendingrows"
 )
 
 // snapshotLookBack exceeds the time for which MySQL keeps binlogs by default.
@@ -39,7 +39,7 @@ func checkDeletedBeforeSnapshot(
 	ofAdded.Tables = slices.DeleteFunc(slices.Clone(cfg.Tables), func(t config.Table) bool {
 		return !slices.Contains(added, setup.NameOf(t.Table))
 	})
-	search := &pendingrows.VanishedSearch{AnyDelete: true}
+	search := &poll.VanishedSearch{AnyDelete: true}
 	found := searchOnPrimary(ctx, &ofAdded, search, time.Now().Add(-snapshotLookBack))
 	if found.Rows == 0 {
 		return nil

@@ -18,10 +18,10 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/config"
 	"outbox-relay/internal/app/setup"
+	"outbox-relay/internal/kafka/publisher"
 	"outbox-relay/internal/problem/checks"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay/kafka"
 	"outbox-relay/router"
 )
 
@@ -54,7 +54,7 @@ func comparisonOf(t *testing.T, before, after settings) *editComparison {
 		return &outboxread.Reader{Router: rules}
 	}
 	return &editComparison{
-		before: reader(before), after: reader(after), place: kafka.Options{}.PartitionOf,
+		before: reader(before), after: reader(after), place: publisher.Options{}.PartitionOf,
 		partitions: func(string) int32 { return 6 }, now: time.Unix(1_800_000_000, 0),
 	}
 }
@@ -190,7 +190,7 @@ func TestRarerEditsOfARuleAreDescribed(t *testing.T) {
 			// The CRC-32 of "1" is 0x83dcefb7, which leaves 5 when it is divided by 6.
 			after: settings{"partition": "shard"}, want: []string{"from partition 5 to partition 2"},
 			adjust: func(c *editComparison, _ *outboxread.Row) {
-				c.place = kafka.Options{Partitioner: "crc32"}.PartitionOf
+				c.place = publisher.Options{Partitioner: "crc32"}.PartitionOf
 			},
 		},
 		"a topic with one partition": {after: byTenant, adjust: partitions(1), want: harmless},

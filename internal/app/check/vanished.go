@@ -12,9 +12,9 @@ import (
 	"outbox-relay/internal/app/preflight"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/mysql/catalog"
+	"outbox-relay/internal/poll"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/checks"
-	"outbox-relay/internal/table/pendingrows"
 	"outbox-relay/router"
 )
 
@@ -25,7 +25,7 @@ const checkLookBack, checkPatience = time.Hour, 5 * time.Second
 func checkVanishedRows(ctx context.Context, cfg *config.Config) []preflight.Item {
 	// The application's own worker may still be running, and delete each row as soon as it is published.
 	lasting := func(*event.Table) bool { return false }
-	found := searchOnPrimary(ctx, cfg, &pendingrows.VanishedSearch{Lasting: lasting}, time.Now().Add(-checkLookBack))
+	found := searchOnPrimary(ctx, cfg, &poll.VanishedSearch{Lasting: lasting}, time.Now().Add(-checkLookBack))
 	if found.Rows == 0 {
 		return nil
 	}
@@ -37,12 +37,12 @@ func checkVanishedRows(ctx context.Context, cfg *config.Config) []preflight.Item
 
 // searchOnPrimary returns what a search finds within checkPatience. Other checks report its errors.
 func searchOnPrimary(
-	ctx context.Context, cfg *config.Config, search *pendingrows.VanishedSearch, since time.Time,
-) pendingrows.Vanished {
+	ctx context.Context, cfg *config.Config, search *poll.VanishedSearch, since time.Time,
+) poll.Vanished {
 	// If the primary refuses the account, a search of all addresses would wait for a replica to become writable.
 	writable := setup.PrimaryOf(cfg).Writable(ctx)
 	if len(writable) == 0 || len(cfg.Tables) == 0 {
-		return pendingrows.Vanished{}
+		return poll.Vanished{}
 	}
 	onPrimary := *cfg
 	onPrimary.Source.Addresses = []string{writable[0].Address}
@@ -54,18 +54,18 @@ func searchOnPrimary(
 // only during the first part.
 func FindVanished(
 	ctx context.Context, cfg *config.Config, since time.Time, patience time.Duration, lasting func(*event.Table) bool,
-) (pendingrows.Vanished, error) {
-	return searchBackwards(ctx, cfg, &pendingrows.VanishedSearch{Lasting: lasting}, since, patience)
+) (poll.Vanished, error) {
+	return searchBackwards(ctx, cfg, &poll.VanishedSearch{Lasting: lasting}, since, patience)
 }
 
 // searchBackwards implements FindVanished for any search. It sets the search's router.
 func searchBackwards(
-	ctx context.Context, cfg *config.Config, search *pendingrows.VanishedSearch, since time.Time, patience time.Duration,
-) (_ pendingrows.Vanished, err error) {
+	ctx context.Context, cfg *config.Config, search *poll.VanishedSearch, since time.Time, patience time.Duration,
+) (_ poll.Vanished, err error) {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	if search.Router, err = router.New(setup.Routes(cfg)); err != nil {
-		return pendingrows.Vanished{}, err
+		return poll.Vanished{}, err
 	}
 	const firstPart, growth = time.Minute, 60
 	const clockAhead = 7 * 24 * time.Hour
@@ -90,7 +90,7 @@ func searchBackwards(
 
 // searchBinlog reads from a time on. It reports whether that was before the oldest binlog.
 func searchBinlog(
-	ctx context.Context, cfg *config.Config, search *pendingrows.VanishedSearch, from, since, until time.Time,
+	ctx context.Context, cfg *config.Config, search *poll.VanishedSearch, from, since, until time.Time,
 ) (oldest bool, _ error) {
 	log := slog.New(slog.DiscardHandler)
 	cfg = setup.ForDryRun(cfg)

@@ -11,7 +11,7 @@ import (
 	"sync"
 	"time"
 
-	"outbox-relay/internal/poisonrows"
+	"outbox-relay/internal/permit"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay"
 )
@@ -53,7 +53,7 @@ func serveSkip(w http.ResponseWriter, r *http.Request, chosen []Relay) {
 		return
 	}
 	if topic != "" {
-		servePermitted(w, r, func(ctx context.Context, permit *poisonrows.Permit) (string, error) {
+		servePermitted(w, r, func(ctx context.Context, permit *permit.Permit) (string, error) {
 			return chosen[0].SkipTopic(ctx, topic, deadLetter, permit)
 		})
 		return
@@ -70,24 +70,24 @@ func serveRetry(w http.ResponseWriter, r *http.Request, chosen []Relay) {
 		plain(w, http.StatusBadRequest, "/retry needs position, and source if there are several")
 		return
 	}
-	servePermitted(w, r, func(ctx context.Context, permit *poisonrows.Permit) (string, error) {
+	servePermitted(w, r, func(ctx context.Context, permit *permit.Permit) (string, error) {
 		return chosen[0].Retry(ctx, position, permit)
 	})
 }
 
 // servePermitted is serveStored for a request whose body may be a permit of fix.
 func servePermitted(
-	w http.ResponseWriter, r *http.Request, change func(context.Context, *poisonrows.Permit) (string, error),
+	w http.ResponseWriter, r *http.Request, change func(context.Context, *permit.Permit) (string, error),
 ) {
-	var permit *poisonrows.Permit
+	var granted *permit.Permit
 	if r.URL.Query().Has("permit") {
 		var err error
-		if permit, err = poisonrows.ReadPermit(r.Body); err != nil {
+		if granted, err = permit.Read(r.Body); err != nil {
 			plain(w, http.StatusBadRequest, quote.Terminal(err.Error()))
 			return
 		}
 	}
-	serveStored(w, r, func(ctx context.Context) (string, error) { return change(ctx, permit) })
+	serveStored(w, r, func(ctx context.Context) (string, error) { return change(ctx, granted) })
 }
 
 // serveDismiss removes a possible loss of one relay.

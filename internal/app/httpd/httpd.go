@@ -19,7 +19,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
-	"outbox-relay/internal/poisonrows"
+	"outbox-relay/internal/permit"
 	"outbox-relay/internal/report"
 	"outbox-relay/internal/support/controltoken"
 	"outbox-relay/internal/support/quote"
@@ -53,8 +53,8 @@ type Relay interface {
 	Pause(ctx context.Context) (string, error)
 	Resume(ctx context.Context) (string, error)
 	Skip(ctx context.Context, position string, how relay.SkipOptions) (string, error)
-	Retry(ctx context.Context, position string, permit *poisonrows.Permit) (string, error)
-	SkipTopic(ctx context.Context, topic string, deadLetter bool, permit *poisonrows.Permit) (string, error)
+	Retry(ctx context.Context, position string, permit *permit.Permit) (string, error)
+	SkipTopic(ctx context.Context, topic string, deadLetter bool, permit *permit.Permit) (string, error)
 	Dismiss(ctx context.Context, id string) (string, error)
 	// BeginRepair logs that fix has begun to work on a problem. end gets the result, or nil if fix has gone.
 	BeginRepair(id string) (end func(*report.Repair))

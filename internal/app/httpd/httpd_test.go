@@ -16,7 +16,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"outbox-relay/internal/app/httpd"
-	"outbox-relay/internal/poisonrows"
+	"outbox-relay/internal/permit"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/report"
@@ -438,11 +438,11 @@ func (fixed) Skip(_ context.Context, position string, how relay.SkipOptions) (st
 	return fmt.Sprintln("skip", position, how), nil
 }
 
-func (fixed) Retry(_ context.Context, position string, permit *poisonrows.Permit) (string, error) {
+func (fixed) Retry(_ context.Context, position string, permit *permit.Permit) (string, error) {
 	return fmt.Sprintln("retry", position, permit != nil), nil
 }
 
-func (fixed) SkipTopic(_ context.Context, topic string, deadLetter bool, permit *poisonrows.Permit) (string, error) {
+func (fixed) SkipTopic(_ context.Context, topic string, deadLetter bool, permit *permit.Permit) (string, error) {
 	return fmt.Sprintln("skip topic", topic, deadLetter, permit != nil), nil
 }
 

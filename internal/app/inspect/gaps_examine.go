@@ -14,10 +14,10 @@ import (
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/kafka/kafkaread"
 	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/poll"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
 	"outbox-relay/internal/table/gaps"
-	"outbox-relay/internal/table/pendingrows"
 	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/router"
 )
@@ -123,7 +123,7 @@ func (g Gaps) examinePending(ctx context.Context, gap checkpoint.Gap) (e gaps.Ev
 	if len(earlier.Tables) == 0 {
 		return gaps.Evidence{Obstacle: "the checkpoint does not have the earlier rules"}, nil
 	}
-	pending, unreadable, err := pendingrows.FindPending(ctx, setup.PollOptions(&earlier, g.Log))
+	pending, unreadable, err := poll.FindPending(ctx, setup.PollOptions(&earlier, g.Log))
 	if err != nil {
 		return e, err
 	}

@@ -9,7 +9,7 @@ import (
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/kafka/kafkaread"
 	"outbox-relay/internal/kafka/recordsize"
-	"outbox-relay/internal/poisonrows"
+	"outbox-relay/internal/permit"
 	"outbox-relay/internal/repair/poisonread"
 	"outbox-relay/internal/table/rulehistory"
 )
@@ -18,24 +18,24 @@ import (
 const versionLockWait = 10 * time.Second
 
 // CountPoisonRows counts the rows after the stored checkpoint at which the relay would halt.
-func CountPoisonRows(ctx context.Context, cfg *config.Config) (*poisonrows.Count, error) {
+func CountPoisonRows(ctx context.Context, cfg *config.Config) (*permit.Count, error) {
 	halts := func(rule int) bool { return setup.PoisonOfRule(cfg, rule).Policy == config.PolicyHalt }
-	return countWith(ctx, cfg, func(r poisonread.Reader, from *checkpoint.Checkpoint) (*poisonrows.Count, error) {
+	return countWith(ctx, cfg, func(r poisonread.Reader, from *checkpoint.Checkpoint) (*permit.Count, error) {
 		return r.CountPoisonRows(ctx, from, halts)
 	})
 }
 
 // CountStalledRows counts the rows after the stored checkpoint that wait for a topic.
-func CountStalledRows(ctx context.Context, cfg *config.Config, topic string) (*poisonrows.Count, error) {
-	return countWith(ctx, cfg, func(r poisonread.Reader, from *checkpoint.Checkpoint) (*poisonrows.Count, error) {
+func CountStalledRows(ctx context.Context, cfg *config.Config, topic string) (*permit.Count, error) {
+	return countWith(ctx, cfg, func(r poisonread.Reader, from *checkpoint.Checkpoint) (*permit.Count, error) {
 		return r.CountStalledRows(ctx, from, topic)
 	})
 }
 
 func countWith(
 	ctx context.Context, cfg *config.Config,
-	read func(poisonread.Reader, *checkpoint.Checkpoint) (*poisonrows.Count, error),
-) (*poisonrows.Count, error) {
+	read func(poisonread.Reader, *checkpoint.Checkpoint) (*permit.Count, error),
+) (*permit.Count, error) {
 	c, err := setup.ReadCheckpoint(ctx, cfg)
 	if err != nil {
 		return nil, err
@@ -73,8 +73,8 @@ func countWith(
 }
 
 // NewVersionReader returns the relay's reader of counted rows. It keeps no connection between two calls.
-func NewVersionReader(cfg *config.Config) poisonrows.VersionReader {
-	return func(ctx context.Context, counted poisonrows.Rows) ([]poisonrows.TableVersion, error) {
+func NewVersionReader(cfg *config.Config) permit.VersionReader {
+	return func(ctx context.Context, counted permit.Rows) ([]permit.TableVersion, error) {
 		rows, err := OutboxReader(ctx, cfg)
 		if err != nil {
 			return nil, err

@@ -12,14 +12,14 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/app/inspect"
 	"outbox-relay/internal/app/setup"
-	"outbox-relay/internal/poisonrows"
+	"outbox-relay/internal/permit"
+	"outbox-relay/internal/poll"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
 	"outbox-relay/internal/repair/fix"
 	"outbox-relay/internal/repair/redrive"
 	"outbox-relay/internal/repair/replay"
 	"outbox-relay/internal/table/outbox"
-	"outbox-relay/internal/table/pendingrows"
 	"outbox-relay/router"
 )
 
@@ -121,7 +121,7 @@ func (s *FixSource) TablesWithLeftovers(ctx context.Context, stays time.Duration
 	if s.Config.Source.Polls() || !slices.ContainsFunc(setup.MarkRules(s.Config), prompt) {
 		return nil, nil
 	}
-	tables, err := pendingrows.FindPassed(ctx, setup.PollOptions(s.Config, nil), stays)
+	tables, err := poll.FindPassed(ctx, setup.PollOptions(s.Config, nil), stays)
 	for _, table := range tables {
 		names = append(names, router.TableName(table).String())
 	}
@@ -129,12 +129,12 @@ func (s *FixSource) TablesWithLeftovers(ctx context.Context, stays time.Duration
 }
 
 // CountPoisonRows implements fix.Source.
-func (s *FixSource) CountPoisonRows(ctx context.Context) (*poisonrows.Count, error) {
+func (s *FixSource) CountPoisonRows(ctx context.Context) (*permit.Count, error) {
 	return inspect.CountPoisonRows(ctx, s.Config)
 }
 
 // CountStalled implements fix.Source.
-func (s *FixSource) CountStalled(ctx context.Context, topic string) (*poisonrows.Count, error) {
+func (s *FixSource) CountStalled(ctx context.Context, topic string) (*permit.Count, error) {
 	return inspect.CountStalledRows(ctx, s.Config, topic)
 }
 

@@ -16,10 +16,10 @@ import (
 	"outbox-relay/internal/kafka/conn"
 	"outbox-relay/internal/kafka/newtopic"
 	"outbox-relay/internal/kafka/permission"
+	"outbox-relay/internal/kafka/publisher"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/checks"
 	"outbox-relay/internal/support/quote"
-	"outbox-relay/relay/kafka"
 	"outbox-relay/router"
 )
 
@@ -110,7 +110,7 @@ func (p *plan) kafkaClient() conn.Options {
 	}
 }
 
-func usableSeeds(in *kafka.Inspection) (addresses []string) {
+func usableSeeds(in *publisher.Inspection) (addresses []string) {
 	for _, seed := range in.Seeds {
 		if seed.Err == nil {
 			addresses = append(addresses, seed.Addr)
@@ -120,7 +120,7 @@ func usableSeeds(in *kafka.Inspection) (addresses []string) {
 }
 
 // checkpointTopic checks the topic that holds the checkpoint, and the transactional.id that writes it.
-func (k *cluster) checkpointTopic(ctx context.Context, t *kafka.TopicInspection) {
+func (k *cluster) checkpointTopic(ctx context.Context, t *publisher.TopicInspection) {
 	label := "checkpoint topic " + t.Name
 	in, err := kafkastore.Inspect(ctx, *k.plan.CheckpointTopic)
 	if err != nil {
@@ -200,10 +200,10 @@ func fixedTopics(uses []router.TopicUse) []string {
 }
 
 // inspect queries the cluster. It returns false if it learned nothing about the topics.
-func (k *cluster) inspect(ctx context.Context, names []string) (*kafka.Inspection, bool) {
-	inspect := kafka.Inspect
+func (k *cluster) inspect(ctx context.Context, names []string) (*publisher.Inspection, bool) {
+	inspect := publisher.Inspect
 	if k.plan.OneBroker {
-		inspect = kafka.InspectTopics
+		inspect = publisher.InspectTopics
 	}
 	in, err := inspect(ctx, k.plan.Kafka, names)
 	if in == nil {
@@ -222,7 +222,7 @@ func (k *cluster) inspect(ctx context.Context, names []string) (*kafka.Inspectio
 	}
 	for _, b := range in.Seeds {
 		if b.Err != nil {
-			k.add(state, "broker "+b.Addr, "%s", kafka.Explain(k.plan.Kafka, b.Addr, b.Err)).with(brokerEffect(b.Err))
+			k.add(state, "broker "+b.Addr, "%s", publisher.Explain(k.plan.Kafka, b.Addr, b.Err)).with(brokerEffect(b.Err))
 		}
 	}
 	if bad == len(in.Seeds) {
@@ -230,13 +230,13 @@ func (k *cluster) inspect(ctx context.Context, names []string) (*kafka.Inspectio
 		return in, false
 	}
 	if err != nil {
-		k.add(Failed, checks.Brokers, "%s", kafka.Explain(k.plan.Kafka, k.commands.Brokers, err)).with(brokerEffect(err))
+		k.add(Failed, checks.Brokers, "%s", publisher.Explain(k.plan.Kafka, k.commands.Brokers, err)).with(brokerEffect(err))
 		return in, false
 	}
 	return in, true
 }
 
-func (k *cluster) cluster(in *kafka.Inspection) {
+func (k *cluster) cluster(in *publisher.Inspection) {
 	k.count = len(in.Brokers)
 	for _, t := range in.Topics {
 		k.count = max(k.count, t.ReplicationFactor)
@@ -248,7 +248,7 @@ func (k *cluster) cluster(in *kafka.Inspection) {
 			reached++
 			continue
 		}
-		k.add(Failed, fmt.Sprintf("broker %d", b.ID), "%s", kafka.Explain(k.plan.Kafka, b.Addr, b.Err)).
+		k.add(Failed, fmt.Sprintf("broker %d", b.ID), "%s", publisher.Explain(k.plan.Kafka, b.Addr, b.Err)).
 			with(Tolerated) // it may lead no partition; a standby probes the leaders
 	}
 	if reached == len(in.Brokers) && !k.plan.OneBroker {
@@ -274,9 +274,9 @@ func (k *cluster) producerID(err error) {
 }
 
 // topic checks one topic, and the needs of its kind besides Write.
-func (k *cluster) topic(t *kafka.TopicInspection, needs []need) {
+func (k *cluster) topic(t *publisher.TopicInspection, needs []need) {
 	label := "topic " + t.Name
-	if t.Write == kafka.PermissionDenied || k.denied[t.Name].Has(admin.Write) {
+	if t.Write == publisher.PermissionDenied || k.denied[t.Name].Has(admin.Write) {
 		k.unwritable(Failed, label, t.Name, "the user may not write to this topic")
 		return
 	}
@@ -321,7 +321,7 @@ func (k *cluster) topic(t *kafka.TopicInspection, needs []need) {
 }
 
 // durability checks how safe an acknowledged record is in the topic.
-func (k *cluster) durability(label string, t *kafka.TopicInspection) {
+func (k *cluster) durability(label string, t *publisher.TopicInspection) {
 	const addReplicas = "in production, use three replicas (kafka-reassign-partitions.sh) and min.insync.replicas=2"
 	rf, isr := t.ReplicationFactor, t.MinInSync
 	partitions := quote.Count(t.Partitions, "partition")

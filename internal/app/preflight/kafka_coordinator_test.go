@@ -10,8 +10,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"outbox-relay/checkpoint/kafkastore"
+	"outbox-relay/internal/kafka/publisher"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay/kafka"
 )
 
 func TestOnlyADeniedTransactionalIDGetsAnACL(t *testing.T) {
@@ -33,7 +33,7 @@ func TestOnlyADeniedTransactionalIDGetsAnACL(t *testing.T) {
 
 		store := &kafkastore.Options{Name: "r", Topic: "c", Brokers: fake.ListenAddrs(), Timeout: 50 * time.Millisecond}
 		k := &cluster{plan: &plan{Name: "r", CheckpointTopic: store}}
-		k.checkpointTopic(t.Context(), &kafka.TopicInspection{Name: store.Topic})
+		k.checkpointTopic(t.Context(), &publisher.TopicInspection{Name: store.Topic})
 
 		item := k.items[len(k.items)-1]
 		advice := item.Remedy + strings.Join(item.Commands, " ")

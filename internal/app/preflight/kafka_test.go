@@ -14,8 +14,8 @@ import (
 	"outbox-relay/checkpoint/kafkastore"
 	"outbox-relay/internal/app/preflight"
 	"outbox-relay/internal/kafka/conn"
+	"outbox-relay/internal/kafka/publisher"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay/kafka"
 	"outbox-relay/router"
 )
 
@@ -26,7 +26,7 @@ func TestATopicWithFewerReplicasThanItsMinimumDoesNotKeepAStandbyUnready(t *test
 
 	for _, ruleTopic := range []string{topic, topic[:len(topic)-1] + "{event_type}"} {
 		o := options(t, router.Rule{Table: "app.a", Topic: ruleTopic})
-		o.Kafka = kafka.Options{Brokers: k.Addrs()}
+		o.Kafka = publisher.Options{Brokers: k.Addrs()}
 		r := run(t, o)
 
 		expect(t, r, "kafka", "topic "+topic, preflight.Warning, "min.insync.replicas=1")
@@ -51,7 +51,7 @@ func TestTopicsOfTheRules(t *testing.T) {
 		router.Rule{Table: "app.a", Topic: ordinary}, router.Rule{Table: "app.b", Topic: small}, router.Rule{Table: "app.c", Topic: compacted},
 		router.Rule{Table: "app.d", Topic: tooFewReplicas}, router.Rule{Table: "app.e", Topic: "missing-topic"},
 		router.Rule{Table: "app.f", Topic: pattern[:len(pattern)-4] + "{event_type}"}, router.Rule{Table: "app.g", Topic: "none-of-{event_type}"})
-	o.Kafka = kafka.Options{Brokers: []string{at, nothingListens}}
+	o.Kafka = publisher.Options{Brokers: []string{at, nothingListens}}
 	o.DeadLetterTopics = []string{"missing-letters"}
 	r := run(t, o)
 	expect(t, r, "kafka", "topic missing-letters", preflight.Failed, "--config max.message.bytes=8388608")
@@ -71,7 +71,7 @@ func TestTopicsOfTheRules(t *testing.T) {
 	expect(t, r, "kafka", "topics none-of-{event_type}", preflight.Warning, "no topic matches yet",
 		"--create --topic '<topic>'")
 
-	o.Kafka.CreateTopics = kafka.CreateTopics{Enabled: true, Partitions: 2, ReplicationFactor: 1}
+	o.Kafka.CreateTopics = publisher.CreateTopics{Enabled: true, Partitions: 2, ReplicationFactor: 1}
 	r = run(t, o)
 	expect(t, r, "kafka", "topic missing-topic", preflight.OK, "the relay creates it with 2 partitions, replication factor 1")
 	expect(t, r, "kafka", "topics none-of-{event_type}", preflight.OK, "the relay creates topics")
@@ -80,7 +80,7 @@ func TestTopicsOfTheRules(t *testing.T) {
 		"replication_factor 3 on 1 broker", "remove kafka.create_topics.replication_factor")
 	o.Kafka.CreateTopics.ReplicationFactor = -1
 	expect(t, run(t, o), "kafka", "topic missing-topic", preflight.OK, "the broker's default")
-	o.Kafka.CreateTopics = kafka.CreateTopics{ByBroker: true}
+	o.Kafka.CreateTopics = publisher.CreateTopics{ByBroker: true}
 	expect(t, run(t, o), "kafka", "topic missing-topic", preflight.Warning, "auto.create.topics.enable")
 }
 
@@ -89,7 +89,7 @@ func TestCheckNamesWaysInWhichKafkaLosesRecords(t *testing.T) {
 	k := sandbox.SharedKafka(t)
 	topic := k.NewTopic(t, 1, map[string]string{"unclean.leader.election.enable": "true"})
 	o := options(t, router.Rule{Table: "app.a", Topic: topic})
-	o.Kafka = kafka.Options{Brokers: k.Addrs()}
+	o.Kafka = publisher.Options{Brokers: k.Addrs()}
 	o.CheckpointTopic = &kafkastore.Options{
 		Name: "test", Topic: "missing.checkpoint", Brokers: k.Addrs(), RowTopics: func(string) bool { return true },
 	}
@@ -107,7 +107,7 @@ func TestTheTopicOfTheCheckpoint(t *testing.T) {
 	t.Parallel()
 	k := sandbox.SharedKafka(t)
 	o := options(t)
-	o.Kafka = kafka.Options{Brokers: k.Addrs()}
+	o.Kafka = publisher.Options{Brokers: k.Addrs()}
 	look := func(topic string) *preflight.Report {
 		o.CheckpointTopic = &kafkastore.Options{Name: "test", Topic: topic, Brokers: k.Addrs()}
 		return run(t, o)
@@ -135,7 +135,7 @@ func TestUnreadableCleanupPolicyIsAWarning(t *testing.T) {
 		t.Cleanup(cluster.Close)
 		cluster.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.DescribeConfigs}, Err: code, Count: -1})
 		o := options(t)
-		o.Kafka = kafka.Options{Brokers: cluster.ListenAddrs()}
+		o.Kafka = publisher.Options{Brokers: cluster.ListenAddrs()}
 		o.CheckpointTopic = &kafkastore.Options{Name: "test", Topic: "checkpoints", Brokers: o.Kafka.Brokers}
 		expect(t, run(t, o), "kafka", "checkpoint topic checkpoints", preflight.Warning,
 			"the checkpoint can expire", "--add-config cleanup.policy=compact")
@@ -159,8 +159,8 @@ func TestAClusterThatDemandsALogin(t *testing.T) {
 	if err := k.CreateTopic(context.Background(), "orders", 1, 0, nil); err != nil {
 		t.Fatal(err)
 	}
-	login := func(password string) kafka.Options {
-		return kafka.Options{
+	login := func(password string) publisher.Options {
+		return publisher.Options{
 			Brokers: []string{at}, SASL: conn.SASL{
 				Mechanism: "plain", User: "relay", Secret: func(context.Context) (string, error) { return password, nil },
 			},
@@ -170,7 +170,7 @@ func TestAClusterThatDemandsALogin(t *testing.T) {
 	o.Kafka = login("wrong")
 	expect(t, run(t, o), "kafka", "broker "+at, preflight.Failed, "refuses to authenticate",
 		"check kafka.sasl.user and kafka.sasl.password")
-	o.Kafka = kafka.Options{Brokers: []string{at}}
+	o.Kafka = publisher.Options{Brokers: []string{at}}
 	expect(t, run(t, o), "kafka", "broker "+at, preflight.Failed, "requires a login on this port", "set kafka.sasl")
 	o.Kafka = login("relay")
 	r := run(t, o)
@@ -192,7 +192,7 @@ func TestATemplateWithoutAPrefixGetsNoCommandForOthersTopics(t *testing.T) {
 	k := sandbox.SharedKafka(t)
 	theirs := k.NewTopic(t, 1, map[string]string{"cleanup.policy": "compact"})
 	o := options(t, router.Rule{Table: "app.a", Topic: "{event_type}" + theirs[1:]})
-	o.Kafka = kafka.Options{Brokers: k.Addrs()}
+	o.Kafka = publisher.Options{Brokers: k.Addrs()}
 
 	r := run(t, o)
 	expect(t, r, "kafka", "topic "+theirs, preflight.Warning, "the topic is compacted", "only topics that are yours")

@@ -14,8 +14,8 @@ import (
 
 	"outbox-relay/internal/app/preflight"
 	"outbox-relay/internal/kafka/conn"
+	"outbox-relay/internal/kafka/publisher"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay/kafka"
 )
 
 // A fake plays the connection limit of Amazon MSK and the size limit of Redpanda.
@@ -36,7 +36,7 @@ func TestManagedLimitsAreNoMistakes(t *testing.T) {
 		return resp, nil, true
 	})
 	o := options(t)
-	o.Kafka = kafka.Options{Brokers: cluster.ListenAddrs(), SASL: conn.SASL{
+	o.Kafka = publisher.Options{Brokers: cluster.ListenAddrs(), SASL: conn.SASL{
 		Mechanism: "plain", User: "u", Secret: func(context.Context) (string, error) { return "p", nil },
 	}}
 	r := run(t, o)

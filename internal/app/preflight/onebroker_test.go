@@ -8,8 +8,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kfake"
 
+	"outbox-relay/internal/kafka/publisher"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay/kafka"
 	"outbox-relay/router"
 )
 
@@ -22,7 +22,7 @@ func TestAStandbysCheckConnectsToOneBroker(t *testing.T) {
 	for oneBroker, want := range map[bool]int{true: 1, false: 48} {
 		var mu sync.Mutex
 		dialed := map[string]bool{}
-		o := kafka.Options{Brokers: cluster.ListenAddrs()[:1]}
+		o := publisher.Options{Brokers: cluster.ListenAddrs()[:1]}
 		o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
 			mu.Lock()
 			dialed[addr] = true

@@ -12,10 +12,10 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/checkpoint"
 	"outbox-relay/checkpoint/kafkastore"
+	"outbox-relay/internal/kafka/publisher"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/servercheck"
 	"outbox-relay/internal/snapshot"
-	"outbox-relay/relay/kafka"
 	"outbox-relay/router"
 )
 
@@ -41,7 +41,7 @@ type Options struct {
 	// DeadLetterTopics are the topics to which the rules' poison policies may send dead letters.
 	DeadLetterTopics []string
 
-	Kafka kafka.Options
+	Kafka publisher.Options
 	// RowLimit is the largest row that the relay takes, in bytes.
 	RowLimit int64
 

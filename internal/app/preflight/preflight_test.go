@@ -12,10 +12,10 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/app/preflight"
+	"outbox-relay/internal/kafka/publisher"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay/kafka"
 	"outbox-relay/router"
 )
 
@@ -31,7 +31,7 @@ func options(t *testing.T, rules ...router.Rule) preflight.Options {
 	}
 	return preflight.Options{
 		Name: "test", Addresses: []string{nothingListens}, Start: "latest", Rules: rules, Login: login("relay"),
-		Kafka: kafka.Options{Brokers: []string{nothingListens}}, RowLimit: 16 << 20,
+		Kafka: publisher.Options{Brokers: []string{nothingListens}}, RowLimit: 16 << 20,
 		CheckpointPath: filepath.Join(dir, "c"), ReadCheckpoint: stored(nil, checkpoint.ErrNotFound), SpoolDir: dir, SpoolLimit: 1,
 	}
 }

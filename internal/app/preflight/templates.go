@@ -8,10 +8,10 @@ import (
 
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/kafka/admin"
+	"outbox-relay/internal/kafka/publisher"
 	"outbox-relay/internal/problem/checks"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/table/rulehistory"
-	"outbox-relay/relay/kafka"
 	"outbox-relay/router"
 )
 
@@ -223,7 +223,7 @@ func (k *cluster) matchingTopics(ctx context.Context, label string, fresh []stri
 		k.add(Unknown, label, "%d of these topics were not checked", len(fresh)-maxMatching)
 		fresh = fresh[:maxMatching]
 	}
-	in, err := kafka.InspectTopics(ctx, k.plan.Kafka, fresh)
+	in, err := publisher.InspectTopics(ctx, k.plan.Kafka, fresh)
 	if in == nil || err != nil || len(in.Topics) == 0 {
 		k.unasked(label, "cannot be checked: %v", errors.Join(err, ctx.Err()))
 		return

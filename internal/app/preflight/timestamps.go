@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"outbox-relay/internal/kafka/admin"
+	"outbox-relay/internal/kafka/publisher"
 	"outbox-relay/internal/support/quote"
-	"outbox-relay/relay/kafka"
 	"outbox-relay/router"
 )
 
@@ -19,7 +19,7 @@ const longestBacklog = 30 * 24 * time.Hour
 const timestampType = "message.timestamp.type"
 
 // addRowTopic includes a topic in timestampLimits, unless the topic is missing or its settings cannot be read.
-func (k *cluster) addRowTopic(t *kafka.TopicInspection) {
+func (k *cluster) addRowTopic(t *publisher.TopicInspection) {
 	if t.Exists && t.ConfigErr == nil {
 		k.rowTopics = append(k.rowTopics, t.Name)
 	}
@@ -94,7 +94,7 @@ func (k *cluster) timestampLimit(label string, settings map[string]string, write
 		return rule.Timestamp != "" || rule.Debezium != nil && rule.Debezium.Timestamp != ""
 	}
 	usesCommitTime := func(u router.TopicUse) bool {
-		return stamping != nil && stamping(u.Table.String(), int32(u.Rule)) == kafka.KeepAll
+		return stamping != nil && stamping(u.Table.String(), int32(u.Rule)) == publisher.KeepAll
 	}
 	switch {
 	case slices.ContainsFunc(writers, usesColumn):

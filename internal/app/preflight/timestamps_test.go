@@ -8,8 +8,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"outbox-relay/internal/kafka/admin"
+	"outbox-relay/internal/kafka/publisher"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay/kafka"
 	"outbox-relay/router"
 	"outbox-relay/router/debezium"
 )
@@ -20,7 +20,7 @@ const (
 	adviseColumn    = "remove the rule's timestamp column"
 )
 
-func keepAll(string, int32) kafka.Stamping { return kafka.KeepAll }
+func keepAll(string, int32) publisher.Stamping { return publisher.KeepAll }
 
 func TestWhichTimestampLimitsCauseAWarning(t *testing.T) {
 	t.Parallel()
@@ -31,7 +31,7 @@ func TestWhichTimestampLimitsCauseAWarning(t *testing.T) {
 	for name, c := range map[string]struct {
 		settings      settings
 		rule          router.Rule
-		renews        func(string, int32) kafka.Stamping
+		renews        func(string, int32) publisher.Stamping
 		cause, advice string
 	}{
 		"unknown settings": {},
@@ -39,8 +39,8 @@ func TestWhichTimestampLimitsCauseAWarning(t *testing.T) {
 		"one day":          {settings: limited, cause: "24 hours old (" + before, advice: adviseTimestamp},
 		"one year":         {settings: settings{before: "31536000000"}},
 		"LogAppendTime":    {settings: settings{before: oneDay, timestampType: "LogAppendTime"}},
-		"the publish time": {settings: limited, renews: func(string, int32) kafka.Stamping { return kafka.RenewAll }},
-		"the default time": {settings: limited, renews: func(string, int32) kafka.Stamping { return kafka.RenewOld }},
+		"the publish time": {settings: limited, renews: func(string, int32) publisher.Stamping { return publisher.RenewAll }},
+		"the default time": {settings: limited, renews: func(string, int32) publisher.Stamping { return publisher.RenewOld }},
 		"before Kafka 3.6": {settings: settings{difference: oneDay}, cause: difference, advice: adviseTimestamp},
 		"the older setting is the fallback": {
 			settings: settings{before: unlimited, difference: oneDay}, cause: difference, advice: adviseTimestamp,
@@ -90,10 +90,10 @@ func TestTimestampLimitsAreCheckedOnTheTopicsOfRows(t *testing.T) {
 			{Table: "app.c", Topic: "timed", Timestamp: "at"},
 		},
 		DeadLetterTopics: []string{"event.dead"},
-		Kafka: kafka.Options{
+		Kafka: publisher.Options{
 			Brokers:      fake.ListenAddrs(),
 			Stamping:     keepAll,
-			CreateTopics: kafka.CreateTopics{Enabled: true, Partitions: 1, ReplicationFactor: 1, Configs: limited},
+			CreateTopics: publisher.CreateTopics{Enabled: true, Partitions: 1, ReplicationFactor: 1, Configs: limited},
 		},
 	}
 	var got []string
@@ -121,25 +121,25 @@ func TestTheBrokersTimestampLimitIsReportedBeforeATopicExists(t *testing.T) {
 		return validateWithOneDayLimit(t, r.(*kmsg.CreateTopicsRequest)), nil, true
 	})
 
-	byRelay := kafka.CreateTopics{Enabled: true, Partitions: 1, ReplicationFactor: 1}
+	byRelay := publisher.CreateTopics{Enabled: true, Partitions: 1, ReplicationFactor: 1}
 	overridden := byRelay
 	overridden.Configs = map[string]string{admin.TimestampBefore: "31536000000"}
 	for name, c := range map[string]struct {
 		topic  string
-		create kafka.CreateTopics
+		create publisher.CreateTopics
 		want   string
 	}{
 		"a fixed topic":             {"missing", byRelay, "new topics"},
 		"a template":                {"event.{event_type}", byRelay, "new topics"},
-		"the broker creates topics": {"missing", kafka.CreateTopics{ByBroker: true}, "new topics"},
-		"nobody creates topics":     {"missing", kafka.CreateTopics{}, ""},
+		"the broker creates topics": {"missing", publisher.CreateTopics{ByBroker: true}, "new topics"},
+		"nobody creates topics":     {"missing", publisher.CreateTopics{}, ""},
 		"the limit is overridden":   {"missing", overridden, ""},
 		"the topic exists":          {"unlimited", byRelay, ""},
 		"a topic has the warning":   {"limited.{event_type}", byRelay, "topic limited.a"},
 	} {
 		p := &plan{
 			Rules: []router.Rule{{Table: "app.a", Topic: c.topic}},
-			Kafka: kafka.Options{Brokers: fake.ListenAddrs(), CreateTopics: c.create, Stamping: keepAll},
+			Kafka: publisher.Options{Brokers: fake.ListenAddrs(), CreateTopics: c.create, Stamping: keepAll},
 		}
 		var got []string
 		for _, item := range p.kafka(t.Context()) {

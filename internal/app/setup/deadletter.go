@@ -15,20 +15,20 @@ import (
 	"outbox-relay/internal/cleanup/afterpublish"
 	"outbox-relay/internal/deadletter"
 	"outbox-relay/internal/kafka/permission"
+	"outbox-relay/internal/kafka/publisher"
+	"outbox-relay/internal/poll"
 	"outbox-relay/internal/repair/redrive"
-	"outbox-relay/internal/table/pendingrows"
 	"outbox-relay/relay"
-	"outbox-relay/relay/kafka"
 	"outbox-relay/router"
 )
 
 // ParkingOf returns nil if no policy parks keys.
-func ParkingOf(cfg *config.Config) *kafka.Parking {
+func ParkingOf(cfg *config.Config) *publisher.Parking {
 	topics := ParkingTopics(cfg)
 	if len(topics) == 0 {
 		return nil
 	}
-	return &kafka.Parking{
+	return &publisher.Parking{
 		Topic: func(rule int32) string {
 			if p := PoisonOfRule(cfg, int(rule)); p.ParkKeys {
 				return p.Topic
@@ -41,7 +41,7 @@ func ParkingOf(cfg *config.Config) *kafka.Parking {
 			return info.Topic, ok
 		},
 		Retryable: func(message *router.Record) (position string, publishable bool) {
-			if info, _ := relay.ReadDeadLetter(message); strings.HasPrefix(info.Position, pendingrows.PositionPrefix) {
+			if info, _ := relay.ReadDeadLetter(message); strings.HasPrefix(info.Position, poll.PositionPrefix) {
 				position = info.Position
 			}
 			_, err := relay.Redrive(message)
@@ -102,7 +102,7 @@ func ExplainUnusedTopic(cfg *config.Config, topic string, err error) error {
 
 // UsedPoisonTopics returns the topics of the dead_letter policies, and those of the others that exist.
 func UsedPoisonTopics(ctx context.Context, cfg *config.Config) ([]string, error) {
-	existing, err := kafka.ListTopics(ctx, KafkaOptions(cfg))
+	existing, err := publisher.ListTopics(ctx, KafkaOptions(cfg))
 	if err != nil {
 		return nil, err
 	}

@@ -8,7 +8,7 @@ import (
 
 	"outbox-relay/config"
 	"outbox-relay/internal/kafka/conn"
-	"outbox-relay/relay/kafka"
+	"outbox-relay/internal/kafka/publisher"
 	"outbox-relay/router"
 )
 
@@ -28,15 +28,15 @@ func KafkaConn(cfg *config.Config) conn.Options {
 }
 
 // KafkaOptions returns the publisher's options without callbacks.
-func KafkaOptions(cfg *config.Config) kafka.Options {
+func KafkaOptions(cfg *config.Config) publisher.Options {
 	k, create := cfg.Kafka, cfg.Kafka.CreateTopics
-	o := kafka.Options{
+	o := publisher.Options{
 		Brokers: k.Brokers, ClientID: cmp.Or(k.ClientID, "outbox-relay-"+cfg.Name),
 		SASL:        kafkaLogin(&k),
 		Relay:       adminRelay(cfg),
 		Compression: k.Compression, Partitioner: k.Partitioner, MaxRequestSize: int(k.MaxRequestSize),
 		Idle: cfg.Source.Heartbeat, Window: Share(cfg, windowShare), TopicsLimit: cfg.Limits.Topics,
-		CreateTopics: kafka.CreateTopics{
+		CreateTopics: publisher.CreateTopics{
 			Enabled: create.Enabled, ByBroker: create.ByBroker,
 			Partitions: create.Partitions, ReplicationFactor: create.ReplicationFactor, Configs: create.Configs,
 		},
@@ -44,13 +44,13 @@ func KafkaOptions(cfg *config.Config) kafka.Options {
 	if k.TLS.Mode != config.TLSDisabled && k.TLS.Mode != config.TLSPreferred { // a Kafka listener cannot negotiate TLS
 		o.TLS = observedTLS(k.TLS, k.Brokers...)
 	}
-	o.Stamping = func(table string, rule int32) kafka.Stamping { return stampingOf(cfg, table, rule) }
+	o.Stamping = func(table string, rule int32) publisher.Stamping { return stampingOf(cfg, table, rule) }
 	return o
 }
 
 // stampingOf decides whether the publisher may replace the timestamps of a rule's records. A timestamp that the user
 // chose stays, whether it is a column or an explicit kafka.timestamp: commit.
-func stampingOf(cfg *config.Config, table string, rule int32) kafka.Stamping {
+func stampingOf(cfg *config.Config, table string, rule int32) publisher.Stamping {
 	var rules []config.Table
 	if rule != router.NoRule && int(rule) < len(cfg.Tables) {
 		rules = cfg.Tables[rule : rule+1]
@@ -61,11 +61,11 @@ func stampingOf(cfg *config.Config, table string, rule int32) kafka.Stamping {
 
 	switch {
 	case slices.ContainsFunc(rules, hasTimestampColumn), cfg.Kafka.Timestamp == config.TimestampCommit:
-		return kafka.KeepAll
+		return publisher.KeepAll
 	case cfg.Kafka.Timestamp == config.TimestampPublish:
-		return kafka.RenewAll
+		return publisher.RenewAll
 	}
-	return kafka.RenewOld
+	return publisher.RenewOld
 }
 
 func hasTimestampColumn(t config.Table) bool { return t.Timestamp != "" || t.Debezium.Timestamp != "" }

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"outbox-relay/config"
-	"outbox-relay/relay/kafka"
+	"outbox-relay/internal/kafka/publisher"
 	"outbox-relay/router"
 )
 
@@ -22,18 +22,18 @@ func TestOnlyATimestampThatTheUserChoseIsAlwaysKept(t *testing.T) {
 	for name, c := range map[string]struct {
 		setting, table string
 		rule           int32
-		want           kafka.Stamping
+		want           publisher.Stamping
 	}{
-		"the default":                       {"", "app.plain", 0, kafka.RenewOld},
-		"commit is written out":             {commit, "app.plain", 0, kafka.KeepAll},
-		"publish":                           {publish, "app.plain", 0, kafka.RenewAll},
-		"a column":                          {"", "app.mixed", 1, kafka.KeepAll},
-		"a column despite publish":          {publish, "app.mixed", 1, kafka.KeepAll},
-		"only another rule has a column":    {"", "app.mixed", 2, kafka.RenewOld},
-		"a column of the Debezium preset":   {"", "app.connector", 3, kafka.KeepAll},
-		"redriven, another table's column":  {"", "app.plain", router.NoRule, kafka.RenewOld},
-		"redriven, perhaps with its column": {"", "app.mixed", router.NoRule, kafka.KeepAll},
-		"a removed rule":                    {publish, "app.removed", 4, kafka.RenewAll},
+		"the default":                       {"", "app.plain", 0, publisher.RenewOld},
+		"commit is written out":             {commit, "app.plain", 0, publisher.KeepAll},
+		"publish":                           {publish, "app.plain", 0, publisher.RenewAll},
+		"a column":                          {"", "app.mixed", 1, publisher.KeepAll},
+		"a column despite publish":          {publish, "app.mixed", 1, publisher.KeepAll},
+		"only another rule has a column":    {"", "app.mixed", 2, publisher.RenewOld},
+		"a column of the Debezium preset":   {"", "app.connector", 3, publisher.KeepAll},
+		"redriven, another table's column":  {"", "app.plain", router.NoRule, publisher.RenewOld},
+		"redriven, perhaps with its column": {"", "app.mixed", router.NoRule, publisher.KeepAll},
+		"a removed rule":                    {publish, "app.removed", 4, publisher.RenewAll},
 	} {
 		cfg := &config.Config{Tables: tables}
 		cfg.Kafka.Timestamp = c.setting

@@ -7,8 +7,8 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/deadletter"
 	"outbox-relay/internal/kafka/admin"
+	"outbox-relay/internal/kafka/publisher"
 	"outbox-relay/internal/problem"
-	"outbox-relay/relay/kafka"
 )
 
 // MissingPoisonTopic implements relay.Options.MissingPoisonTopic.
@@ -21,7 +21,7 @@ func MissingPoisonTopic(ctx context.Context, cfg *config.Config, rule int) strin
 	if rule < 0 {
 		candidates = PoisonTopics(cfg, func(config.Poison) bool { return true })
 	}
-	existing, err := kafka.ListTopics(ctx, KafkaOptions(cfg))
+	existing, err := publisher.ListTopics(ctx, KafkaOptions(cfg))
 	if err != nil || slices.ContainsFunc(candidates, func(t string) bool { return slices.Contains(existing, t) }) {
 		return ""
 	}

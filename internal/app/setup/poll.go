@@ -9,7 +9,7 @@ import (
 
 	"outbox-relay/config"
 	"outbox-relay/internal/mysql/catalog"
-	"outbox-relay/internal/table/pendingrows"
+	"outbox-relay/internal/poll"
 	"outbox-relay/router"
 )
 
@@ -19,11 +19,11 @@ const (
 )
 
 // PollOptions returns the options of the poller, the backlog monitor and their checks, without Marked.
-func PollOptions(cfg *config.Config, log *slog.Logger) pendingrows.Options {
-	return pendingrows.Options{
+func PollOptions(cfg *config.Config, log *slog.Logger) poll.Options {
+	return poll.Options{
 		Name: cfg.Name, Routes: Routes(cfg), Marking: MarkRules(cfg), Logger: log, Grants: DeniedGrants(cfg),
 		Primary: PrimaryOf(cfg), Cluster: fmt.Sprint(slices.Sorted(slices.Values(cfg.Kafka.Brokers))),
-		Settings: func(table catalog.TableName, foldCase bool) pendingrows.Settings {
+		Settings: func(table catalog.TableName, foldCase bool) poll.Settings {
 			return PollSettings(RulesCovering(cfg, router.TableName(table), foldCase))
 		},
 		Interval: cmp.Or(cfg.Source.Poll.Interval, defaultPollInterval),
@@ -33,12 +33,12 @@ func PollOptions(cfg *config.Config, log *slog.Logger) pendingrows.Options {
 }
 
 // PollSettings combines the rules of one table.
-func PollSettings(rules []config.Table) pendingrows.Settings {
+func PollSettings(rules []config.Table) poll.Settings {
 	if len(rules) == 0 {
-		return pendingrows.Settings{}
+		return poll.Settings{}
 	}
 	p := rules[0].Poll
-	s := pendingrows.Settings{
+	s := poll.Settings{
 		AvailableAt: p.AvailableAt, CreatedAt: p.CreatedAt, LockedBy: p.LockedBy, LockedUntil: p.LockedUntil,
 		Processing: p.Processing, OrderBy: p.OrderBy, Ignores: true,
 	}

@@ -27,10 +27,10 @@ import (
 	"outbox-relay/internal/deadletter"
 	"outbox-relay/internal/kafka/admin"
 	"outbox-relay/internal/kafka/permission"
+	"outbox-relay/internal/kafka/publisher"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/rowlist"
 	"outbox-relay/internal/support/backoff"
-	"outbox-relay/relay/kafka"
 )
 
 // pauseFactor limits the load that counting causes. After a count that took 100 ms, Run pauses for at least 20 times as
@@ -91,7 +91,7 @@ func summaryOf(e *deadletter.Entry) pendingSummary {
 		s.unpublishable = 1
 	}
 	// A dead letter has no hash if its row exceeded the relay's own limits.row. A higher topic limit would not help.
-	if e.Reason == kafka.ReasonTooLarge && e.Hash != "" {
+	if e.Reason == publisher.ReasonTooLarge && e.Hash != "" {
 		s.largest = e
 	}
 	return s
@@ -102,9 +102,9 @@ func summaryOf(e *deadletter.Entry) pendingSummary {
 type partitionCount struct {
 	pendingSummary
 
-	cursor    kafka.LetterCursor // how far the partition has been read
-	committed kafka.Place        // the group's offset and metadata at the last count
-	rows      pendingRows        // the outbox rows of the pending dead letters
+	cursor    publisher.LetterCursor // how far the partition has been read
+	committed publisher.Place        // the group's offset and metadata at the last count
+	rows      pendingRows            // the outbox rows of the pending dead letters
 
 	renewedAt time.Time // when renewing the committed offset was last due; zero at first
 }
@@ -118,7 +118,7 @@ type partitionCount struct {
 //     letters have expired, and only Run sets counted.
 //   - Recount starts from empty partitionCounts and discards them afterwards. It does not affect those of Run.
 type Backlog struct {
-	Kafka kafka.Options
+	Kafka publisher.Options
 	Relay string // the relay's name
 	// Commands builds the commands for a Kafka administrator that the problems print.
 	Commands admin.Commands
@@ -365,7 +365,7 @@ func (b *Backlog) countTopic(
 ) (total pendingSummary, err error) {
 	ctx, disconnect := context.WithCancel(ctx)
 	defer disconnect()
-	client, err := kafka.OpenLetters(ctx, b.Kafka, topic, deadletter.Group(b.Relay))
+	client, err := publisher.OpenLetters(ctx, b.Kafka, topic, deadletter.Group(b.Relay))
 	if err != nil {
 		return total, err
 	}
@@ -418,8 +418,8 @@ func (b *Backlog) countTopic(
 // statesErr is the error from reading the states, or nil. countPartition returns statesErr if the partition has a dead
 // letter of this relay. After an error, pc is unchanged.
 func (b *Backlog) countPartition(
-	ctx context.Context, client *kafka.Letters, progress *deadletter.Progress, statesErr error,
-	partition int32, committed kafka.Place, pc *partitionCount,
+	ctx context.Context, client *publisher.Letters, progress *deadletter.Progress, statesErr error,
+	partition int32, committed publisher.Place, pc *partitionCount,
 ) error {
 	// found and rows describe the pending dead letters that this call reads. seenBefore is the part of rows whose offsets
 	// and timestamps are not later than those in pc. Expired rows are found by comparing pc with seenBefore, and not with
@@ -427,7 +427,7 @@ func (b *Backlog) countPartition(
 	var found pendingSummary
 	var rows, seenBefore pendingRows
 	cursor := pc.cursor
-	restarted, err := client.Follow(ctx, partition, committed, &cursor, func(message kafka.Letter) error {
+	restarted, err := client.Follow(ctx, partition, committed, &cursor, func(message publisher.Letter) error {
 		// Classify returns nil if the message is not a dead letter of this relay.
 		if e := progress.Classify(message); e != nil && e.State.IsPending() {
 			if statesErr != nil {

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"outbox-relay/relay/kafka"
+	"outbox-relay/internal/kafka/publisher"
 )
 
 // This file keeps the states of dead letters from expiring. The states are stored as the committed offsets and metadata
@@ -24,7 +24,7 @@ const renewalIntervals = 120
 // make that unlikely, the caller must have seen the same values in two consecutive counts, and this function reads them
 // once more just before it commits. If it still overwrites progress, the affected dead letters only become pending
 // again.
-func (b *Backlog) renewOffsetIfDue(ctx context.Context, client *kafka.Letters, partition int32, pc *partitionCount) {
+func (b *Backlog) renewOffsetIfDue(ctx context.Context, client *publisher.Letters, partition int32, pc *partitionCount) {
 	if pc.committed.Closing || time.Since(pc.renewedAt) < time.Duration(b.renewInterval.Load()) {
 		return
 	}

@@ -10,14 +10,14 @@ import (
 
 	"github.com/IBM/sarama"
 
-	"outbox-relay/relay/kafka/produce"
+	"outbox-relay/internal/kafka/publisher/produce"
 	"outbox-relay/router"
 )
 
 // Limit is what a topic takes from one producer. The zero value is unknown, and no record exceeds it.
 type Limit struct {
 	Bytes       int    `json:"bytes"`
-	Compression string `json:"compression,omitempty"` // as in kafka.Options
+	Compression string `json:"compression,omitempty"` // as in publisher.Options
 }
 
 // LimitOf returns the limit from a topic's max.message.bytes and the producer's largest request. Each may be 0 for

@@ -10,10 +10,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"outbox-relay/internal/kafka/publisher"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/relay"
-	"outbox-relay/relay/kafka"
 	"outbox-relay/relay/kafkasink"
 	"outbox-relay/router"
 )
@@ -42,7 +42,7 @@ type Publisher struct {
 }
 
 // StartPublisher returns a Publisher that runs until ctx ends or Close is called.
-func StartPublisher(ctx context.Context, o kafka.Options) (_ *Publisher, err error) {
+func StartPublisher(ctx context.Context, o publisher.Options) (_ *Publisher, err error) {
 	p := &Publisher{mark: markAt(time.Now())}
 	p.sink, err = kafkasink.New(o, relay.SinkHooks{
 		Acked:    func(seqs []uint64) { p.acked.Add(int64(len(seqs))) },

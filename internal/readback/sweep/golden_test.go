@@ -22,6 +22,6 @@ func TestStatusGolden(t *testing.T) {
 			leftovers: verify.RemainingRows{Count: 400, Example: "id 1042 (missing)", AbsentTopic: golden.Topic},
 		}
 		s.Problems("Their topic no longer exists", sweeper.Problems)
-		s.Wording("internal/table/pendingrows", "Stale")
+		s.Wording("internal/poll", "Stale")
 	})
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/IBM/sarama"
 
 	"outbox-relay/internal/deadletter"
+	"outbox-relay/internal/kafka/publisher"
 	"outbox-relay/internal/readback/outboxread"
-	"outbox-relay/relay/kafka"
 	"outbox-relay/router"
 )
 
@@ -95,7 +95,7 @@ func (r *poisonRowIndex) loadDeadLetterStates(ctx context.Context, t *topic) {
 func (r *poisonRowIndex) addDeadLetter(rec *router.Record, at recordLocation) *deadletter.Entry {
 	// Classify parses the message and looks up its state. It returns nil unless the message is this relay's dead letter.
 	d := r.topics.list[at.topic].deadLetterStates.Classify(
-		kafka.Letter{Partition: at.partition, Offset: at.offset, Record: rec})
+		publisher.Letter{Partition: at.partition, Offset: at.offset, Record: rec})
 	if d == nil {
 		return nil
 	}

@@ -9,8 +9,9 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/deadletter"
+	"outbox-relay/internal/kafka/publisher"
 	"outbox-relay/internal/kafka/recordsize"
-	"outbox-relay/internal/poisonrows"
+	"outbox-relay/internal/permit"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
@@ -18,7 +19,6 @@ import (
 	"outbox-relay/internal/repair/poisonread"
 	"outbox-relay/internal/status/stored"
 	"outbox-relay/relay"
-	"outbox-relay/relay/kafka"
 	"outbox-relay/router"
 )
 
@@ -35,7 +35,7 @@ func (w *world) change() error {
 
 // These implement deadletter.TopicStore and deadletter.Sender.
 
-func (w *world) Read(_ context.Context, _ kafka.Reading, receive func(kafka.Letter) error) error {
+func (w *world) Read(_ context.Context, _ publisher.Reading, receive func(publisher.Letter) error) error {
 	for _, l := range w.letters {
 		if err := receive(l); err != nil {
 			return err
@@ -44,14 +44,14 @@ func (w *world) Read(_ context.Context, _ kafka.Reading, receive func(kafka.Lett
 	return nil
 }
 
-func (w *world) Places(context.Context) (map[int32]kafka.Place, error) {
-	return map[int32]kafka.Place{0: w.place}, nil
+func (w *world) Places(context.Context) (map[int32]publisher.Place, error) {
+	return map[int32]publisher.Place{0: w.place}, nil
 }
 
 func (w *world) Annotate(_ int32, offset int64, note string) error {
 	err := w.change()
 	if err == nil {
-		w.place, w.decoded = kafka.Place{Offset: offset, Note: note}, nil
+		w.place, w.decoded = publisher.Place{Offset: offset, Note: note}, nil
 	}
 	return err
 }
@@ -64,7 +64,7 @@ func (w *world) Send(_ context.Context, records ...*router.Record) ([]*router.Re
 			return records[:n], err
 		}
 		if !w.produce(rec) {
-			return records[:n], &deadletter.RefusedError{Err: &relay.Poison{Reason: kafka.ReasonTooLarge}}
+			return records[:n], &deadletter.RefusedError{Err: &relay.Poison{Reason: publisher.ReasonTooLarge}}
 		}
 	}
 	return records, nil
@@ -78,7 +78,7 @@ func (w *world) letterOptions() deadletter.Options {
 
 func (w *world) progress(context.Context, string) (_ *deadletter.Progress, err error) {
 	if w.decoded == nil {
-		w.decoded, err = deadletter.NewProgress(w.letterOptions(), map[int32]kafka.Place{0: w.place})
+		w.decoded, err = deadletter.NewProgress(w.letterOptions(), map[int32]publisher.Place{0: w.place})
 	}
 	return w.decoded, err
 }
@@ -121,7 +121,7 @@ func (w *world) Skip(string) error {
 	return err
 }
 
-func (w *world) SkipTopic(string, *poisonrows.Permit) error {
+func (w *world) SkipTopic(string, *permit.Permit) error {
 	err := w.change()
 	for _, row := range w.rows {
 		if err == nil && row.stalled {
@@ -138,10 +138,10 @@ func (w *world) Retry(string) error {
 	return nil
 }
 
-func (w *world) Permit(_ string, p *poisonrows.Permit) error {
+func (w *world) Permit(_ string, p *permit.Permit) error {
 	err := w.change()
 	if err == nil {
-		w.permit = poisonrows.NewPermitCursor(p, w.standIns().ReadVersions)
+		w.permit = permit.NewCursor(p, w.standIns().ReadVersions)
 		w.runRelay()
 	}
 	return err
@@ -206,7 +206,7 @@ func (lifeSource) DeadLetterTopics(context.Context) ([]string, error) { return [
 
 func (lifeSource) AllowSize(string, int) string { return "kafka-configs.sh" }
 
-func (s lifeSource) CountPoisonRows(ctx context.Context) (*poisonrows.Count, error) {
+func (s lifeSource) CountPoisonRows(ctx context.Context) (*permit.Count, error) {
 	w := s.w
 	count, err := w.standIns().CountPoisonRows(ctx, w.checkpoint(), func(int) bool { return true })
 	if err == nil {
@@ -215,7 +215,7 @@ func (s lifeSource) CountPoisonRows(ctx context.Context) (*poisonrows.Count, err
 	return count, err
 }
 
-func (s lifeSource) CountStalled(ctx context.Context, topic string) (*poisonrows.Count, error) {
+func (s lifeSource) CountStalled(ctx context.Context, topic string) (*permit.Count, error) {
 	return s.w.standIns().CountStalledRows(ctx, s.w.checkpoint(), topic)
 }
 
@@ -265,7 +265,7 @@ func (lifeLetters) Close()                             {}
 
 func (l lifeLetters) Publish(ctx context.Context, plan deadletter.Plan) (deadletter.Result, error) {
 	pass := l.NewRedriveRun(l.w, plan)
-	err := pass.Run(ctx, kafka.Reading{All: true})
+	err := pass.Run(ctx, publisher.Reading{All: true})
 	return pass.Result, err
 }
 

@@ -17,14 +17,14 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/deadletter"
+	"outbox-relay/internal/kafka/publisher"
 	"outbox-relay/internal/kafka/republish"
 	"outbox-relay/internal/mysql/catalog"
-	"outbox-relay/internal/poisonrows"
+	"outbox-relay/internal/permit"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/problem/rowlist"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/relay"
-	"outbox-relay/relay/kafka"
 	"outbox-relay/router"
 )
 
@@ -81,14 +81,14 @@ type world struct {
 	limit   int
 	topics  map[string][]*sarama.ConsumerMessage
 	records int
-	letters []kafka.Letter
-	place   kafka.Place
+	letters []publisher.Letter
+	place   publisher.Place
 	decoded *deadletter.Progress // of place; may be nil
 
 	passed int // rows
 	halt   *relay.HaltStatus
 	stored checkpoint.Checkpoint
-	permit *poisonrows.PermitCursor // may be nil
+	permit *permit.Cursor // may be nil
 	// crashesAfter is how many rows of permits the relay takes before it is killed; negative for no limit.
 	crashesAfter int
 
@@ -126,7 +126,7 @@ func newWorld(rule, policy string) (*world, error) {
 
 	tables := []outboxread.Table{{Name: catalog.TableName{Schema: "shop", Name: "outbox"}}}
 	return &world{
-		rule: rule, policy: policy, limit: topicLimit, fuse: -1, crashesAfter: -1, place: kafka.Place{Offset: -1},
+		rule: rule, policy: policy, limit: topicLimit, fuse: -1, crashesAfter: -1, place: publisher.Place{Offset: -1},
 		reader: &outboxread.Reader{Router: rules, Tables: tables, Binlog: new(outboxread.Binlog)},
 		topics: map[string][]*sarama.ConsumerMessage{"orders": nil, "dead": nil},
 	}, err
@@ -223,7 +223,7 @@ func (w *world) runRelay() {
 		row, rec := w.rows[w.passed], new(router.Record)
 		_, err := w.reader.Route(row.read(true), row.written.UnixMicro(), rec)
 
-		reason := kafka.ReasonTooLarge
+		reason := publisher.ReasonTooLarge
 		switch bad, rejected := errors.AsType[*router.Poison](err); {
 		case rejected && !row.skippedByHand && w.passes(row, bad.Reason):
 			continue
@@ -232,10 +232,10 @@ func (w *world) runRelay() {
 		case rec.Topic == missingTopic:
 			row.stalled, row.unordered = true, true
 			continue
-		case !row.skippedByHand && w.passes(row, kafka.ReasonTooLarge):
+		case !row.skippedByHand && w.passes(row, publisher.ReasonTooLarge):
 			continue
 		case w.isParked(rec):
-			reason = kafka.ReasonParked
+			reason = publisher.ReasonParked
 		case w.produce(rec):
 			continue
 		}
@@ -306,8 +306,8 @@ func (w *world) passes(row *lifeRow, reason router.Reason) bool {
 		return false
 	}
 	inserted := row.read(true)
-	state, rec, _ := w.permit.ConsumeRow(context.Background(), poisonrows.Insert{
-		Name: poisonrows.NameOf(&inserted.Row), GTID: string(inserted.Position), CommitMicros: inserted.Micros,
+	state, rec, _ := w.permit.ConsumeRow(context.Background(), permit.Insert{
+		Name: permit.NameOf(&inserted.Row), GTID: string(inserted.Position), CommitMicros: inserted.Micros,
 		Reason: reason,
 	})
 	if state == "" || rec != nil && !w.produce(rec) {
@@ -324,7 +324,7 @@ func (w *world) passes(row *lifeRow, reason router.Reason) bool {
 }
 
 func (w *world) isParked(rec *router.Record) bool {
-	return w.policy == "park" && slices.ContainsFunc(w.letters[max(w.place.Offset, 0):], func(l kafka.Letter) bool {
+	return w.policy == "park" && slices.ContainsFunc(w.letters[max(w.place.Offset, 0):], func(l publisher.Letter) bool {
 		info, _ := relay.ReadDeadLetter(l.Record)
 		return info.Topic == rec.Topic && string(l.Record.Key) == string(rec.Key)
 	})
@@ -350,6 +350,6 @@ func (w *world) addLetter(rec *router.Record, reason string, row *lifeRow) {
 	}
 	add(router.PositionHeader, row.transaction+"#0")
 
-	w.letters = append(w.letters, kafka.Letter{Offset: int64(len(w.letters)), Time: row.written, Record: out})
+	w.letters = append(w.letters, publisher.Letter{Offset: int64(len(w.letters)), Time: row.written, Record: out})
 	w.write(out)
 }

@@ -11,10 +11,10 @@ import (
 
 	"outbox-relay/internal/kafka/conn"
 	"outbox-relay/internal/kafka/kafkaread"
+	"outbox-relay/internal/kafka/publisher"
 	"outbox-relay/internal/kafka/republish"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay/kafka"
 	"outbox-relay/router"
 )
 
@@ -39,7 +39,7 @@ func TestANewerValueThatRacesWithARepairStaysLast(t *testing.T) {
 		}
 	}
 	ctx, broker := t.Context(), sandbox.SharedKafka(t)
-	name, o := broker.NewTopic(t, 1, nil), kafka.Options{Brokers: broker.Addrs()}
+	name, o := broker.NewTopic(t, 1, nil), publisher.Options{Brokers: broker.Addrs()}
 	cluster, err := kafkaread.Connect(ctx, o.Brokers, conn.Options{ClientID: "test"})
 	must(err)
 	defer cluster.Close()

@@ -24,10 +24,10 @@ import (
 	"outbox-relay/internal/cleanup/afterpublish"
 	"outbox-relay/internal/deadletter"
 	"outbox-relay/internal/kafka/kafkaread"
+	"outbox-relay/internal/kafka/publisher"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/table/rulehistory"
-	"outbox-relay/relay/kafka"
 	"outbox-relay/router"
 )
 
@@ -36,7 +36,7 @@ type Verifier struct {
 	Relay   string             // the relay's name
 	Rows    *outboxread.Reader // reads rows from the tables and the binlog
 	Cluster *kafkaread.Cluster // reads records from Kafka
-	Kafka   kafka.Options      // the relay's producer settings, which a repair uses too
+	Kafka   publisher.Options  // the relay's producer settings, which a repair uses too
 	// Checkpoint loads the relay's current checkpoint.
 	Checkpoint func(context.Context) (*checkpoint.Checkpoint, error)
 	// PolledTables describes the same tables as Rows.Tables, with the settings of poll mode. It replaces Rows.Tables if

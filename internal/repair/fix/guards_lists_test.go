@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"outbox-relay/internal/poisonrows"
+	"outbox-relay/internal/permit"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/problem/rowlist"
 	"outbox-relay/internal/readback/verify"
@@ -109,8 +109,8 @@ func (r agreeingRelay) Dismiss(context.Context, string) error {
 }
 
 func TestWhichListedRowsEndWithAHalt(t *testing.T) {
-	row := func(table, key string) poisonrows.Rows {
-		return poisonrows.Rows{{Table: table, Key: key, ID: "7"}}
+	row := func(table, key string) permit.Rows {
+		return permit.Rows{{Table: table, Key: key, ID: "7"}}
 	}
 	otherKey := func(w *trial) { w.stored.Skipped[0].Key = []string{"n"} }
 	elsewhere := listOf("7")
@@ -120,7 +120,7 @@ func TestWhichListedRowsEndWithAHalt(t *testing.T) {
 		given            given
 		before           rowlist.List
 		skipped          []string
-		stoodIn, dropped poisonrows.Rows
+		stoodIn, dropped permit.Rows
 		ends             bool
 	}{
 		"published and deleted":    {stoodIn: row("app.o", ""), ends: true},

@@ -8,7 +8,7 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/poisonrows"
+	"outbox-relay/internal/permit"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/readback/verify"
@@ -213,7 +213,7 @@ type poisonRun struct {
 
 func newPoisonRun(pr *problemRun) *poisonRun {
 	c := &poisonRun{problemRun: pr, correctedIDs: map[string][]string{}}
-	c.published = map[poisonrows.Insert]bool{}
+	c.published = map[permit.Insert]bool{}
 	return c
 }
 

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"outbox-relay/internal/poisonrows"
+	"outbox-relay/internal/permit"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay"
@@ -18,9 +18,9 @@ import (
 // printCount summarizes the rows of a count, starting at the index first, which is that of the first row that is still
 // waiting. description completes a heading such as "500 rows ...". Nothing is printed for a single row that still
 // exists, because the problem already describes that row.
-func (pr *problemRun) printCount(count *poisonrows.Count, first int, description string) {
+func (pr *problemRun) printCount(count *permit.Count, first int, description string) {
 	rows := count.Rows[first:]
-	if len(rows) == 1 && rows[0].State != poisonrows.Gone {
+	if len(rows) == 1 && rows[0].State != permit.Gone {
 		return
 	}
 
@@ -29,14 +29,14 @@ func (pr *problemRun) printCount(count *poisonrows.Count, first int, description
 		total = "More than " + total
 	}
 	pr.printf("%s %s:", total, description)
-	pr.printRowGroups("corrected", rows.In(poisonrows.Corrected, poisonrows.AlreadyPublished))
-	pr.printRowGroups("not corrected", rows.In(poisonrows.StillPoison))
-	pr.printRowGroups("deleted", rows.In(poisonrows.Gone))
+	pr.printRowGroups("corrected", rows.In(permit.Corrected, permit.AlreadyPublished))
+	pr.printRowGroups("not corrected", rows.In(permit.StillPoison))
+	pr.printRowGroups("deleted", rows.In(permit.Gone))
 }
 
 // printRowGroups prints one line for each combination of table and poison reason, with a few of the ids. state is the
 // word that describes the rows, such as "corrected". After maxShownRows groups, the remaining rows share one line.
-func (pr *problemRun) printRowGroups(state string, rows poisonrows.Rows) {
+func (pr *problemRun) printRowGroups(state string, rows permit.Rows) {
 	var groups []string
 	ids := map[string][]string{}
 	for _, r := range rows {
@@ -60,7 +60,7 @@ func (pr *problemRun) printRowGroups(state string, rows poisonrows.Rows) {
 }
 
 // printPublishedAndDiscarded prints the result of a permit, or of the skip of a stalled topic.
-func (pr *problemRun) printPublishedAndDiscarded(published, discarded poisonrows.Rows) {
+func (pr *problemRun) printPublishedAndDiscarded(published, discarded permit.Rows) {
 	switch len(published) {
 	case 0:
 	case 1:
@@ -71,21 +71,21 @@ func (pr *problemRun) printPublishedAndDiscarded(published, discarded poisonrows
 	if len(discarded) > 0 {
 		pr.printf("Discarded %s. The relay's log lists the ids.", quote.Count(len(discarded), "row"))
 	}
-	if len(discarded.In(poisonrows.StillPoison)) > 0 {
+	if len(discarded.In(permit.StillPoison)) > 0 {
 		pr.printf("The discarded rows that you did not correct stay in their tables until you delete them.")
 	}
 }
 
 // whyTooLarge explains why a halt at an oversized row stays open: r has been deleted, or still cannot be published.
-func whyTooLarge(r *poisonrows.Row) string {
-	if r.State == poisonrows.Gone {
+func whyTooLarge(r *permit.Row) string {
+	if r.State == permit.Gone {
 		return fmt.Sprintf("row %s of %s was too large for its topic, and has since been deleted", rowLabel(r), r.Table)
 	}
 	return fmt.Sprintf("row %s of %s still cannot be published", rowLabel(r), r.Table)
 }
 
 // rowLabel returns the row's id, or its binlog position if it has no id.
-func rowLabel(r *poisonrows.Row) string {
+func rowLabel(r *permit.Row) string {
 	if r.ID == "" {
 		return r.Position()
 	}
@@ -94,12 +94,12 @@ func rowLabel(r *poisonrows.Row) string {
 
 // describePermitPlan returns the plan for a permit that covers rows. others are the poison rows that follow and that
 // the permit does not cover, so the relay will halt at the first of them.
-func describePermitPlan(rows, others poisonrows.Rows) string {
+func describePermitPlan(rows, others permit.Rows) string {
 	var parts []string
-	if n := len(rows.In(poisonrows.Corrected)); n > 0 {
+	if n := len(rows.In(permit.Corrected)); n > 0 {
 		parts = append(parts, "have the relay publish "+quote.Count(n, "corrected row")+" in place of the inserted values")
 	}
-	if n := len(rows.In(poisonrows.AlreadyPublished)); n > 0 {
+	if n := len(rows.In(permit.AlreadyPublished)); n > 0 {
 		parts = append(parts, "skip "+quote.Count(n, "corrected row")+" already in Kafka")
 	}
 	if n := len(rows.Lost()); n > 0 {
@@ -135,7 +135,7 @@ func (c *poisonRun) haltSteps() problem.Steps {
 	i := slices.IndexFunc(steps, func(s problem.Step) bool {
 		return s.Kind == problem.Fix && strings.HasPrefix(s.Command, fixCommand(p.ID))
 	})
-	if at >= 0 && c.count.Rows[at].State == poisonrows.Gone && !rejectedByKafka(halt) && i >= 0 {
+	if at >= 0 && c.count.Rows[at].State == permit.Gone && !rejectedByKafka(halt) && i >= 0 {
 		steps[i] = problem.Do("the row has been deleted, so it cannot be corrected; insert the event again with a new " +
 			"id, and then discard this row with --give-up")
 	}
@@ -189,10 +189,10 @@ func (c *poisonRun) bulkSteps(halt *relay.HaltStatus) (steps problem.Steps) {
 // count has seen for that topic. large reports whether there is such a step. It is false if there is no count, or if
 // the halt was not caused by the size of the inserted row.
 func (c *poisonRun) raiseLimitStep(halt *relay.HaltStatus) (_ problem.Step, large bool) {
-	if halt.PoisonReason != string(poisonrows.TooLarge) || c.count == nil {
+	if halt.PoisonReason != string(permit.TooLarge) || c.count == nil {
 		return problem.Step{}, false
 	}
-	if at := c.count.Rows.Index(halt.Position); at >= 0 && c.count.Rows[at].Reason != poisonrows.TooLarge {
+	if at := c.count.Rows.Index(halt.Position); at >= 0 && c.count.Rows[at].Reason != permit.TooLarge {
 		return problem.Step{}, false // the inserted row fits, and only the corrected version is too large
 	}
 

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/internal/poisonrows"
+	"outbox-relay/internal/permit"
 	"outbox-relay/internal/problem/rowlist"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
@@ -16,7 +16,7 @@ import (
 
 // One faulty deploy can write thousands of poison rows, and each of them would halt the relay. This file resolves all
 // those halts with one permit. First, fix reads ahead in the binlog and looks each poison row up in its table. The
-// result is "the count" (poisonrows.Count). fix then sends the counted rows to the relay as a permit, and the relay
+// result is "the count" (permit.Count). fix then sends the counted rows to the relay as a permit, and the relay
 // publishes each corrected row in place of its INSERT. Finally, fix verifies how far the relay has got.
 //
 // This works for rows that are rejected by a rule, a schema or a size limit. A permit discards the rows on it that are
@@ -35,17 +35,17 @@ const (
 
 // permitState is the part of a poisonRun that keeps track of permits.
 type permitState struct {
-	count                *poisonrows.Count // nil until the rows are counted, and again after each permit
-	countErr             error             // why the count failed; fix does not count again after that
-	unusedPermits        int               // the number of permits that the relay has not used
-	resumesEarlierPermit bool              // a permit from an earlier run has already covered some of the rows
-	uncountedHalts       int               // the number of halts that no permit could resolve
+	count                *permit.Count // nil until the rows are counted, and again after each permit
+	countErr             error         // why the count failed; fix does not count again after that
+	unusedPermits        int           // the number of permits that the relay has not used
+	resumesEarlierPermit bool          // a permit from an earlier run has already covered some of the rows
+	uncountedHalts       int           // the number of halts that no permit could resolve
 
 	// published has the corrected rows that the relay has published during this run, so that none is counted twice.
-	published map[poisonrows.Insert]bool
+	published map[permit.Insert]bool
 	// deliveredRows has the rows in published, and also the permits' AlreadyPublished rows. discardedRows has the rows
 	// that the relay has discarded.
-	deliveredRows, discardedRows poisonrows.Rows
+	deliveredRows, discardedRows permit.Rows
 }
 
 // indexOfHaltedRow returns the index of a halt's row in c.count.Rows. It counts the poison rows first, unless the
@@ -126,12 +126,12 @@ func (c *poisonRun) publishWithPermit(ctx context.Context, halt *relay.HaltStatu
 // firstOversizedRow applies to a halt at a row that is too large. It returns the first waiting row, up to the halt's
 // row, that is uncorrected or deleted and therefore prevents a permit. It returns nil if there is no such row, or if
 // the halt has another cause. It also returns nil after a permit was sent, because that clears the count.
-func (c *poisonRun) firstOversizedRow(halt *relay.HaltStatus) *poisonrows.Row {
+func (c *poisonRun) firstOversizedRow(halt *relay.HaltStatus) *permit.Row {
 	if c.count == nil {
 		return nil
 	}
 	at := c.count.Rows.Index(halt.Position)
-	if at < 0 || c.count.Rows[at].Reason != poisonrows.TooLarge {
+	if at < 0 || c.count.Rows[at].Reason != permit.TooLarge {
 		return nil
 	}
 
@@ -152,7 +152,7 @@ func (c *poisonRun) checkCorrectedInKafka(ctx context.Context, at int) error {
 	rows := c.count.Rows
 
 	// Errors are ignored, because a permit should also work for a user who may not read the topics.
-	found, _ := c.compareCorrectedRows(ctx, rows[at:].In(poisonrows.Corrected), compareOnly)
+	found, _ := c.compareCorrectedRows(ctx, rows[at:].In(permit.Corrected), compareOnly)
 
 	for i := at; i < len(rows); i++ {
 		switch finding, compared := found[rows[i].Insert]; {
@@ -162,7 +162,7 @@ func (c *poisonRun) checkCorrectedInKafka(ctx context.Context, at int) error {
 		// published normally, which may belong to a newer row with the same id. ResumesPermit means that an earlier permit
 		// covered transactions after the checkpoint, so the record may be from that permit.
 		case compared && isRepaired(&finding) && !c.count.ResumesPermit:
-			rows[i].State = poisonrows.AlreadyPublished
+			rows[i].State = permit.AlreadyPublished
 		}
 	}
 	return ctx.Err()
@@ -172,7 +172,7 @@ func (c *poisonRun) checkCorrectedInKafka(ctx context.Context, at int) error {
 // corrected rows, and records which rows were published and which were discarded. from is the halt at which the permit
 // was sent. rows must be a contiguous part of c.count.Rows, and must not be empty. A nil result does not mean that all
 // rows were handled, because a new halt is not an error.
-func (c *poisonRun) verifyPermit(ctx context.Context, from *relay.HaltStatus, rows poisonrows.Rows) error {
+func (c *poisonRun) verifyPermit(ctx context.Context, from *relay.HaltStatus, rows permit.Rows) error {
 	// Wait until the relay has published the transaction of the permit's last row, or has halted again. After a new halt,
 	// also wait for the records that are still in flight. stopped is the error of a wait that failed or timed out. It is
 	// returned only later, because the relay may have handled some of the rows, and those must still be recorded.
@@ -192,7 +192,7 @@ func (c *poisonRun) verifyPermit(ctx context.Context, from *relay.HaltStatus, ro
 
 	// Compare and mark the corrected rows. Marking is postponed if a later skip of a stalled topic would make the relay
 	// read the rows again, because the relay would halt at a row that has changed since the permit was made.
-	found, err := c.compareCorrectedRows(ctx, rows.In(poisonrows.Corrected, poisonrows.AlreadyPublished),
+	found, err := c.compareCorrectedRows(ctx, rows.In(permit.Corrected, permit.AlreadyPublished),
 		!c.skipRereadsPermitRows(ctx))
 	if err != nil && ctx.Err() == nil {
 		c.printf("Warning: could not verify the delivery of the corrected rows, or could not mark them: %v.", err)
@@ -204,12 +204,12 @@ func (c *poisonRun) verifyPermit(ctx context.Context, from *relay.HaltStatus, ro
 	}
 
 	// A corrected row counts as published if the relay has moved past it, or if its record was found in Kafka.
-	var published poisonrows.Rows
+	var published permit.Rows
 	processed := c.countProcessed(rows)
 	for i, r := range rows {
 		finding, compared := found[r.Insert]
 		delivered := i < processed || compared && finding.Status == verify.Delivered
-		if r.State == poisonrows.Corrected && delivered && !c.published[r.Insert] {
+		if r.State == permit.Corrected && delivered && !c.published[r.Insert] {
 			c.published[r.Insert] = true
 			published = append(published, r)
 		}
@@ -220,13 +220,13 @@ func (c *poisonRun) verifyPermit(ctx context.Context, from *relay.HaltStatus, ro
 	c.discardedRows = append(c.discardedRows, rows[:processed].Lost()...)
 	c.result.Published += int64(len(published))
 	c.addDiscarded(int64(len(rows[:processed].Lost())))
-	c.deliveredRows = slices.Concat(c.deliveredRows, published, rows.In(poisonrows.AlreadyPublished))
+	c.deliveredRows = slices.Concat(c.deliveredRows, published, rows.In(permit.AlreadyPublished))
 	// cleanupRows limits the leftover rows that fix may delete at the end of its run.
 	c.cleanupRows = outboxread.NewIDSelection(c.deliveredRows.ByTable()...)
 
 	// An openError in stopped means that a wait has timed out. If every corrected row has arrived nevertheless, the wait
 	// failed only because a stall of another topic keeps the checkpoint from advancing.
-	if len(published) == len(rows.In(poisonrows.Corrected)) && isOpenError(stopped) {
+	if len(published) == len(rows.In(permit.Corrected)) && isOpenError(stopped) {
 		return nil
 	}
 	return stopped
@@ -235,13 +235,13 @@ func (c *poisonRun) verifyPermit(ctx context.Context, from *relay.HaltStatus, ro
 // permitWasUnused reports whether the relay has halted again without using the permit for rows. The relay is then
 // either at the same halt as before (from), or at any of the permit's oversized rows, because Kafka may reject those in
 // any order.
-func (c *poisonRun) permitWasUnused(from *relay.HaltStatus, rows poisonrows.Rows) bool {
+func (c *poisonRun) permitWasUnused(from *relay.HaltStatus, rows permit.Rows) bool {
 	halt := c.status.Halt
 	if halt == nil {
 		return false
 	}
 	at := rows.Index(halt.Position)
-	refused := at >= 0 && rows[at].Reason == poisonrows.TooLarge
+	refused := at >= 0 && rows[at].Reason == permit.TooLarge
 	return refused || halt.Position == from.Position
 }
 
@@ -272,7 +272,7 @@ func (c *poisonRun) appendDiscardedIDs(n *rowlist.TableRows, ids []string) []str
 }
 
 // countProcessed returns how many of a permit's rows, from the first on, the relay is known to have moved past.
-func (c *poisonRun) countProcessed(rows poisonrows.Rows) (n int) {
+func (c *poisonRun) countProcessed(rows permit.Rows) (n int) {
 	// If the relay has halted at a counted row and no topic is stalled, it has handled all rows before that row.
 	if halt := c.status.Halt; halt != nil && c.status.Stall == nil {
 		if at := c.count.Rows.Index(halt.Position); at >= 0 {

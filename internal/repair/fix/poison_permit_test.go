@@ -11,7 +11,7 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/config"
-	"outbox-relay/internal/poisonrows"
+	"outbox-relay/internal/permit"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/readback/verify"
 	"outbox-relay/relay"
@@ -21,7 +21,7 @@ const countedServer = "3e11fa47-71ca-11e1-9e33-c80aa9429562"
 
 // deploy is the part of a world that counts bad rows.
 type deploy struct {
-	counted        poisonrows.Rows
+	counted        permit.Rows
 	countErr       error
 	resumes        bool
 	ignoresPermits bool
@@ -42,11 +42,11 @@ func deployed(letters string) *world {
 		if letter == 'l' {
 			h.PoisonReason = "too_large"
 		} else {
-			insert := poisonrows.Insert{Table: h.Table, ID: h.ID, GTID: h.GTID, Reason: "null_key"}
-			state := map[rune]poisonrows.State{
-				'c': poisonrows.Corrected, 'b': poisonrows.StillPoison, 'g': poisonrows.Gone,
+			insert := permit.Insert{Table: h.Table, ID: h.ID, GTID: h.GTID, Reason: "null_key"}
+			state := map[rune]permit.State{
+				'c': permit.Corrected, 'b': permit.StillPoison, 'g': permit.Gone,
 			}[letter]
-			w.counted = append(w.counted, poisonrows.Row{Insert: insert, State: state})
+			w.counted = append(w.counted, permit.Row{Insert: insert, State: state})
 		}
 		w.halts = append(w.halts, h)
 	}
@@ -55,17 +55,17 @@ func deployed(letters string) *world {
 
 func (w *world) AllowSize(_ string, size int) string { return fmt.Sprint("allow ", size) }
 
-func (w *world) CountPoisonRows(context.Context) (*poisonrows.Count, error) {
+func (w *world) CountPoisonRows(context.Context) (*permit.Count, error) {
 	if w.countErr != nil {
 		return nil, w.countErr
 	}
 	through, err := gtid.ParseSet(countedServer + ":1-9")
-	return &poisonrows.Count{
+	return &permit.Count{
 		Rows: slices.Clone(w.counted), Through: through, ResumesPermit: w.resumes, LargestRecord: map[string]int{"": 77},
 	}, err
 }
 
-func (w *world) Permit(_ string, p *poisonrows.Permit) error {
+func (w *world) Permit(_ string, p *permit.Permit) error {
 	var passed []string
 	for len(w.halts) > 0 && !w.ignoresPermits {
 		i := p.Rows.Index(w.halts[0].Position)
@@ -171,7 +171,7 @@ func TestASlowRetryIsNotTakenForAnOutage(t *testing.T) {
 func oversized(letters string) *world {
 	w := deployed(letters)
 	for i := range w.counted {
-		w.counted[i].Reason, w.halts[i].PoisonReason = poisonrows.TooLarge, "too_large"
+		w.counted[i].Reason, w.halts[i].PoisonReason = permit.TooLarge, "too_large"
 	}
 	return w
 }

@@ -7,7 +7,7 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/deadletter"
-	"outbox-relay/internal/poisonrows"
+	"outbox-relay/internal/permit"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
@@ -31,9 +31,9 @@ type Relay interface {
 	// SkipTopic makes the relay drop the rows that are waiting for a stalled topic. The relay reads those rows again, and
 	// then lists them as skipped. If through is not nil, the relay also drops the topic's rows that it has not read yet,
 	// up to the last row of that permit.
-	SkipTopic(topic string, through *poisonrows.Permit) error
+	SkipTopic(topic string, through *permit.Permit) error
 	// Permit is like Retry, but also gives the relay a permit for the poison row at position and for later ones.
-	Permit(position string, p *poisonrows.Permit) error
+	Permit(position string, p *permit.Permit) error
 	// Dismiss closes the problem, or the part of a problem, that has the given id. It also works if the relay is stopped.
 	Dismiss(ctx context.Context, id string) error
 }
@@ -62,9 +62,9 @@ type Source interface {
 	TablesWithLeftovers(ctx context.Context, stays time.Duration) ([]string, error)
 	// CountPoisonRows reads the binlog after the checkpoint, and returns the rows that would halt the relay because of a
 	// rule, a schema or their size. The result also says which rows have been corrected in their tables.
-	CountPoisonRows(ctx context.Context) (*poisonrows.Count, error)
+	CountPoisonRows(ctx context.Context) (*permit.Count, error)
 	// CountStalled is like CountPoisonRows for the rows that are waiting for a stalled topic.
-	CountStalled(ctx context.Context, topic string) (*poisonrows.Count, error)
+	CountStalled(ctx context.Context, topic string) (*permit.Count, error)
 	// AllowSize returns the command with which an administrator lets a topic accept records of size bytes.
 	AllowSize(topic string, size int) string
 	// Executed returns the transactions that the server has committed.

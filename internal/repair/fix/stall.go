@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"outbox-relay/internal/poisonrows"
+	"outbox-relay/internal/permit"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/rowlist"
 	"outbox-relay/internal/readback/outboxread"
@@ -83,11 +83,11 @@ func (pr *problemRun) resolveStalledTopic(ctx context.Context) error {
 	// takes the last commit time, so that it does not skip a later transaction that reuses one of those GTIDs.
 	//
 	// skipTopic returns nil even if its wait for the lists times out. Rows that are listed later stay on an open list.
-	if err := pr.skipTopic(ctx, before, &poisonrows.Permit{Rows: count.Rows, Through: count.Through}); err != nil {
+	if err := pr.skipTopic(ctx, before, &permit.Permit{Rows: count.Rows, Through: count.Through}); err != nil {
 		return err
 	}
 
-	corrected := count.Rows.In(poisonrows.Corrected)
+	corrected := count.Rows.In(permit.Corrected)
 	// Publish and verify. Once the problem is resolved, fix deletes the delivered rows that are due (cleanUp). cleanupRows
 	// restricts that deletion to the corrected and the deferred rows.
 	pr.cleanupRows = outboxread.NewIDSelection(slices.Concat(corrected, deferred).ByTable()...)
@@ -132,7 +132,7 @@ func (pr *problemRun) giveUpPolledStall(ctx context.Context) error {
 	}
 
 	// Poll mode has no rows counted from the binlog, so the skip covers the rows that are waiting.
-	var noCount *poisonrows.Permit
+	var noCount *permit.Permit
 	if err := pr.skipTopic(ctx, before, noCount); err != nil {
 		return err
 	}
@@ -168,7 +168,7 @@ func (pr *problemRun) canSkipTopic() bool {
 // planStall reads the waiting rows from the binlog, looks them up in their tables, and prints a summary. It returns an
 // error that keeps the problem open if a row is not corrected and --give-up is not set, or if a corrected row would go
 // to a topic that does not exist.
-func (pr *problemRun) planStall(ctx context.Context) (*poisonrows.Count, error) {
+func (pr *problemRun) planStall(ctx context.Context) (*permit.Count, error) {
 	done := pr.Operator.ShowProgress("counting the waiting rows")
 	count, err := pr.Source.CountStalled(ctx, pr.problem.Topic)
 	done()
@@ -182,7 +182,7 @@ func (pr *problemRun) planStall(ctx context.Context) (*poisonrows.Count, error) 
 	// For example, fix was started with other rules than the relay.
 	case len(count.Rows) == 0:
 		return nil, pr.leaveToOperator()
-	case len(count.Rows.In(poisonrows.Corrected, poisonrows.Gone)) == 0 && !pr.GiveUp:
+	case len(count.Rows.In(permit.Corrected, permit.Gone)) == 0 && !pr.GiveUp:
 		return nil, staysOpen("none of the waiting rows has been corrected to use another topic", pr.problem.Steps.Shown()...)
 	}
 
@@ -193,7 +193,7 @@ func (pr *problemRun) planStall(ctx context.Context) (*poisonrows.Count, error) 
 		return nil, staysOpen(why, pr.uncorrectedSteps(count.Rows)...)
 	}
 
-	corrected := count.Rows.In(poisonrows.Corrected)
+	corrected := count.Rows.In(permit.Corrected)
 	// Look for corrected rows whose new topic does not exist. Such a row is reported in preference to an error of the
 	// comparison.
 	found, err := pr.compareCorrectedRows(ctx, corrected, compareOnly)
@@ -208,8 +208,8 @@ func (pr *problemRun) planStall(ctx context.Context) (*poisonrows.Count, error) 
 // uncorrectedSteps returns the steps for waiting rows of which some are not corrected. A deleted row cannot be
 // corrected, but the binlog has its INSERT, so replay can send that to another topic. The relay still waits afterwards,
 // because it cannot know that the other topic was the right one.
-func (pr *problemRun) uncorrectedSteps(rows poisonrows.Rows) problem.Steps {
-	steps, gone := pr.problem.Steps.Shown(), rows.In(poisonrows.Gone)
+func (pr *problemRun) uncorrectedSteps(rows permit.Rows) problem.Steps {
+	steps, gone := pr.problem.Steps.Shown(), rows.In(permit.Gone)
 	if len(gone) == 0 {
 		return steps
 	}
@@ -218,12 +218,12 @@ func (pr *problemRun) uncorrectedSteps(rows poisonrows.Rows) problem.Steps {
 		_, runsFix := pr.fixFlagsOf(s)
 		return runsFix
 	})
-	if len(rows.In(poisonrows.StillPoison)) > 0 {
+	if len(rows.In(permit.StillPoison)) > 0 {
 		steps = append(steps, problem.Do("if the rows name a wrong topic, correct those that are still in their table"))
 	}
 
 	// Selecting by time keeps the command short, and includes the rows that arrive until the command runs.
-	oldest := slices.MinFunc(gone, func(a, b poisonrows.Row) int { return cmp.Compare(a.CommitMicros, b.CommitMicros) })
+	oldest := slices.MinFunc(gone, func(a, b permit.Row) int { return cmp.Compare(a.CommitMicros, b.CommitMicros) })
 	since := time.UnixMicro(oldest.CommitMicros).UTC().Format(time.RFC3339Nano)
 	replay := "outbox-relay replay --from binlog --since " + since + " --only-topic " + quote.Shell(pr.problem.Topic)
 	return append(steps,
@@ -237,8 +237,8 @@ func (pr *problemRun) uncorrectedSteps(rows poisonrows.Rows) problem.Steps {
 // includeNewlyCorrected looks the waiting rows up again, and updates in place the elements of rows that have been
 // corrected since the plan was made. Otherwise --give-up would discard a row that was corrected while fix was waiting
 // for confirmation. It adds no rows, so the plan never discards more than the operator has confirmed.
-func (pr *problemRun) includeNewlyCorrected(ctx context.Context, rows poisonrows.Rows) error {
-	if len(rows.In(poisonrows.StillPoison)) == 0 {
+func (pr *problemRun) includeNewlyCorrected(ctx context.Context, rows permit.Rows) error {
+	if len(rows.In(permit.StillPoison)) == 0 {
 		return nil
 	}
 
@@ -249,7 +249,7 @@ func (pr *problemRun) includeNewlyCorrected(ctx context.Context, rows poisonrows
 
 	// Both lists are in commit order, so a row normally keeps its index. Comparing the INSERTs makes sure of that.
 	for i, r := range now.Rows[:min(len(now.Rows), len(rows))] {
-		if r.Insert == rows[i].Insert && r.State == poisonrows.Corrected {
+		if r.Insert == rows[i].Insert && r.State == permit.Corrected {
 			rows[i] = r
 		}
 	}
@@ -261,9 +261,9 @@ func (pr *problemRun) stallGrewError() error {
 		pr.rerunSteps("stop the application from writing such rows, and correct the existing ones")...)
 }
 
-func describeStallPlan(count *poisonrows.Count) string {
+func describeStallPlan(count *permit.Count) string {
 	parts := []string{"stop waiting for that topic"}
-	if n := len(count.Rows.In(poisonrows.Corrected)); n > 0 {
+	if n := len(count.Rows.In(permit.Corrected)); n > 0 {
 		parts = append(parts, "publish "+quote.Count(n, "corrected row")+
 			", which will arrive after any newer rows with the same keys")
 	}
@@ -278,7 +278,7 @@ func describeStallPlan(count *poisonrows.Count) string {
 
 // publishStalledRows publishes the corrected rows that are missing from Kafka, verifies their delivery, and marks the
 // delivered rows. The risk is zero if all of the rows have arrived.
-func (pr *problemRun) publishStalledRows(ctx context.Context, rows poisonrows.Rows) (risk lossRisk, _ error) {
+func (pr *problemRun) publishStalledRows(ctx context.Context, rows permit.Rows) (risk lossRisk, _ error) {
 	for some := range slices.Chunk(rows, maxComparedIDs) {
 		found, err := pr.publishAndVerify(ctx, correctedRowsRequest(some))
 		if err != nil {

@@ -5,7 +5,7 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/config"
-	"outbox-relay/internal/poisonrows"
+	"outbox-relay/internal/permit"
 	"outbox-relay/relay"
 )
 
@@ -52,7 +52,7 @@ func (pr *problemRun) haltAwaitsStall() bool {
 
 // isAfterHalt reports whether a row was committed after the transaction at which the relay is halted. GTIDs of
 // different servers cannot be ordered, so it returns false for those.
-func (pr *problemRun) isAfterHalt(r poisonrows.Row) bool {
+func (pr *problemRun) isAfterHalt(r permit.Row) bool {
 	if pr.status.Halt == nil {
 		return false
 	}
@@ -102,7 +102,7 @@ func (pr *problemRun) skipRereadsPermitRows(ctx context.Context) bool {
 
 // rowsWithDeferredCleanup returns the corrected rows that an earlier run of fix has published with a permit, but has
 // not marked or deleted because skipRereadsPermitRows was true.
-func (pr *problemRun) rowsWithDeferredCleanup(ctx context.Context) poisonrows.Rows {
+func (pr *problemRun) rowsWithDeferredCleanup(ctx context.Context) permit.Rows {
 	if !pr.skipRereadsPermitRows(ctx) {
 		return nil
 	}
@@ -113,12 +113,12 @@ func (pr *problemRun) rowsWithDeferredCleanup(ctx context.Context) poisonrows.Ro
 	if err != nil || !count.ResumesPermit {
 		return nil
 	}
-	return count.Rows.In(poisonrows.Corrected)
+	return count.Rows.In(permit.Corrected)
 }
 
 // markDeferred waits until the relay has read the rows from rowsWithDeferredCleanup again, and then marks them. rows
 // must not be empty.
-func (pr *problemRun) markDeferred(ctx context.Context, rows poisonrows.Rows) error {
+func (pr *problemRun) markDeferred(ctx context.Context, rows permit.Rows) error {
 	// Given only a GTID, awaitRow waits until the checkpoint includes that transaction.
 	if err := pr.awaitRow(ctx, &relay.HaltStatus{GTID: rows[len(rows)-1].GTID}); err != nil {
 		return err

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/poisonrows"
+	"outbox-relay/internal/permit"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/rowlist"
 	"outbox-relay/internal/support/backoff"
@@ -49,7 +49,7 @@ func (pr *problemRun) confirmTopicSkip(ctx context.Context, plan string) (*check
 // skipTopic makes the relay skip the stalled topic. It returns once the relay has listed the rows as skipped, or has
 // stopped making progress. A timeout is no error, because the later steps look at the lists that exist by then. counted
 // has the rows of the plan, which tell the relay how far to skip. It is nil in poll mode.
-func (pr *problemRun) skipTopic(ctx context.Context, before *checkpoint.Checkpoint, counted *poisonrows.Permit) error {
+func (pr *problemRun) skipTopic(ctx context.Context, before *checkpoint.Checkpoint, counted *permit.Permit) error {
 	if err := pr.Relay.SkipTopic(pr.problem.Topic, counted); err != nil {
 		return err
 	}
@@ -88,15 +88,15 @@ func (pr *problemRun) skipTopic(ctx context.Context, before *checkpoint.Checkpoi
 // closeStallLists closes each new list of skipped rows that contains only rows of the plan. The caller must already
 // have published the corrected rows among rows. The other rows are reported as discarded. before is the checkpoint from
 // before the skip.
-func (pr *problemRun) closeStallLists(ctx context.Context, before *checkpoint.Checkpoint, rows poisonrows.Rows) error {
+func (pr *problemRun) closeStallLists(ctx context.Context, before *checkpoint.Checkpoint, rows permit.Rows) error {
 	c, err := pr.Source.Checkpoint(ctx)
 	if err != nil {
 		return err
 	}
 
-	var discarded poisonrows.Rows
+	var discarded permit.Rows
 	for _, list := range newSkippedLists(before, c) {
-		ofOther := func(r poisonrows.Row) bool { return !strings.EqualFold(r.Table, list.Table) }
+		ofOther := func(r permit.Row) bool { return !strings.EqualFold(r.Table, list.Table) }
 		own := slices.DeleteFunc(slices.Clone(rows), ofOther)
 		var ids []string
 		for _, r := range own {

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/poisonrows"
+	"outbox-relay/internal/permit"
 	"outbox-relay/internal/problem/rowlist"
 	"outbox-relay/internal/readback/verify"
 	"outbox-relay/relay"
@@ -24,11 +24,11 @@ func stalled(letters string) func(*trial) {
 	}
 }
 
-func (w *world) CountStalled(ctx context.Context, _ string) (*poisonrows.Count, error) {
+func (w *world) CountStalled(ctx context.Context, _ string) (*permit.Count, error) {
 	return w.CountPoisonRows(ctx)
 }
 
-func (w *world) SkipTopic(topic string, _ *poisonrows.Permit) error {
+func (w *world) SkipTopic(topic string, _ *permit.Permit) error {
 	w.note("skip %s", topic)
 	w.stall = nil
 	w.listSkipped(w.waiting...)
@@ -82,11 +82,11 @@ func TestWhatEndsAStall(t *testing.T) {
 
 func TestAStallThatChangesDuringItsFix(t *testing.T) {
 	corrects := afterFirst("CountStalled", func(w *trial) {
-		w.counted[0].State = poisonrows.Corrected
+		w.counted[0].State = permit.Corrected
 		hasRow("1", verify.Missing)(w)
 	})
 	reuses := afterFirst("SkipTopic", func(w *trial) { w.rows[0] = relayed("1") })
-	grows := afterFirst("Checkpoint", func(w *trial) { w.counted = append(w.counted, poisonrows.Row{}) })
+	grows := afterFirst("Checkpoint", func(w *trial) { w.counted = append(w.counted, permit.Row{}) })
 	sharesID := func(w *trial) { w.counted[1].ID, w.waiting = "1", []string{"1", "1", "9"} }
 	listsLate := func(w *trial) { w.waiting = nil }
 	stays := outcome{did: "skip oders"}

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"outbox-relay/internal/poisonrows"
+	"outbox-relay/internal/permit"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/readback/verify"
@@ -197,7 +197,7 @@ func TestADeletedRowHasNoStepThatCorrectsIt(t *testing.T) {
 		}.WithFix(strings.Clone)
 		run := newPoisonRun(&problemRun{Job: &Job{ID: p.ID, Source: w}, problem: p})
 		run.status = &relay.Status{Halt: &halt.HaltStatus, Problems: []problem.Problem{p}}
-		run.count = &poisonrows.Count{Rows: w.counted}
+		run.count = &permit.Count{Rows: w.counted}
 
 		got := run.nextSteps(&openError{steps: run.haltSteps()}).Line()
 		if strings.Contains(got, "correct the row in") != c.corrects || strings.Contains(got, "event again") != c.anew {

@@ -7,7 +7,7 @@ import (
 
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/deadletter"
-	"outbox-relay/internal/poisonrows"
+	"outbox-relay/internal/permit"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
@@ -70,19 +70,19 @@ func (w *trial) Skip(position string) error {
 	return w.do("Skip", func() error { return w.world.Skip(position) })
 }
 
-func (w *trial) SkipTopic(topic string, p *poisonrows.Permit) error {
+func (w *trial) SkipTopic(topic string, p *permit.Permit) error {
 	return w.do("SkipTopic", func() error { return w.world.SkipTopic(topic, p) })
 }
 
-func (w *trial) CountStalled(ctx context.Context, topic string) (*poisonrows.Count, error) {
-	return attempt(w, "CountStalled", func() (*poisonrows.Count, error) { return w.world.CountStalled(ctx, topic) })
+func (w *trial) CountStalled(ctx context.Context, topic string) (*permit.Count, error) {
+	return attempt(w, "CountStalled", func() (*permit.Count, error) { return w.world.CountStalled(ctx, topic) })
 }
 
 func (w *trial) Retry(position string) error {
 	return w.do("Retry", func() error { return w.world.Retry(position) })
 }
 
-func (w *trial) Permit(position string, p *poisonrows.Permit) error {
+func (w *trial) Permit(position string, p *permit.Permit) error {
 	return w.do("Permit", func() error { return w.world.Permit(position, p) })
 }
 

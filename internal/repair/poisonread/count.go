@@ -9,7 +9,7 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/kafka/recordsize"
 	"outbox-relay/internal/kafka/republish"
-	"outbox-relay/internal/poisonrows"
+	"outbox-relay/internal/permit"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/router"
@@ -29,7 +29,7 @@ import (
 // ResumesPermit, which says that an earlier permit covered transactions after the checkpoint.
 func (r Reader) CountPoisonRows(
 	ctx context.Context, from *checkpoint.Checkpoint, haltsOnPoison func(rule int) bool,
-) (*poisonrows.Count, error) {
+) (*permit.Count, error) {
 	c := counter{Reader: r, from: from, haltsOnPoison: haltsOnPoison}
 	return c.run(ctx, c.haltReason)
 }
@@ -38,7 +38,7 @@ func (r Reader) CountPoisonRows(
 // as corrected if the table's version can be published to another topic.
 func (r Reader) CountStalledRows(
 	ctx context.Context, from *checkpoint.Checkpoint, topic string,
-) (*poisonrows.Count, error) {
+) (*permit.Count, error) {
 	c := counter{Reader: r, from: from, stalledTopic: topic}
 	return c.run(ctx, c.stallReason)
 }
@@ -52,19 +52,19 @@ type counter struct {
 	stalledTopic  string              // set only by CountStalledRows
 
 	// count is the result. count.Limits has only the limits that a record has exceeded, whereas limits is a cache of all.
-	count        *poisonrows.Count
-	newestByName map[poisonrows.Name]poisonrows.Insert // the counted rows whose keys no later INSERT has reused
-	limits       map[string]recordsize.Limit           // the size limits that were read so far, by topic
-	meter        recordsize.Meter                      // measures a record as the publisher would encode it
-	rec          router.Record                         // reused for each row
+	count        *permit.Count
+	newestByName map[permit.Name]permit.Insert // the counted rows whose keys no later INSERT has reused
+	limits       map[string]recordsize.Limit   // the size limits that were read so far, by topic
+	meter        recordsize.Meter              // measures a record as the publisher would encode it
+	rec          router.Record                 // reused for each row
 }
 
 // run collects the INSERTs for which reasonOf returns a reason, and then sets their states from their tables.
 func (c *counter) run(
 	ctx context.Context, reasonOf func(context.Context, *outboxread.Row) (router.Reason, error),
-) (*poisonrows.Count, error) {
-	c.count = &poisonrows.Count{LargestRecord: map[string]int{}, Limits: map[string]recordsize.Limit{}}
-	c.newestByName, c.limits = map[poisonrows.Name]poisonrows.Insert{}, map[string]recordsize.Limit{}
+) (*permit.Count, error) {
+	c.count = &permit.Count{LargestRecord: map[string]int{}, Limits: map[string]recordsize.Limit{}}
+	c.newestByName, c.limits = map[permit.Name]permit.Insert{}, map[string]recordsize.Limit{}
 
 	// The empty Selection selects all rows. An error discards the whole count, so it does not matter that addInsert runs
 	// before the error is returned.
@@ -109,10 +109,10 @@ func (c *counter) haltReason(ctx context.Context, row *outboxread.Row) (router.R
 	if !c.haltsOnPoison(int(c.rec.Rule)) || !c.isTooLarge(ctx, &c.rec) {
 		return "", nil
 	}
-	return poisonrows.TooLarge, nil
+	return permit.TooLarge, nil
 }
 
-// stallReason returns poisonrows.Stalled if an INSERT is waiting for the stalled topic, and otherwise "". It does not
+// stallReason returns permit.Stalled if an INSERT is waiting for the stalled topic, and otherwise "". It does not
 // encode the record, because a missing schema may be the cause of the stall.
 func (c *counter) stallReason(_ context.Context, row *outboxread.Row) (router.Reason, error) {
 	outcome, err := c.Rules.Route(row, row.Micros, &c.rec)
@@ -123,7 +123,7 @@ func (c *counter) stallReason(_ context.Context, row *outboxread.Row) (router.Re
 		// The row has no record, goes to another topic, or was handled although the checkpoint is still before it.
 		return "", nil
 	}
-	return poisonrows.Stalled, nil
+	return permit.Stalled, nil
 }
 
 // isTooLarge reports whether a record exceeds the size limit of its topic, and if so adds that limit to the count. The
@@ -148,25 +148,25 @@ func (c *counter) isTooLarge(ctx context.Context, rec *router.Record) bool {
 func (c *counter) addInsert(row *outboxread.Row, reason router.Reason) {
 	// A Name is the row's table and primary key. name.ID has the key's values. name.Key has the names of the key's
 	// columns, and is empty if the key is the column id. row.ID, in contrast, is the value of the id column.
-	name := poisonrows.NameOf(&row.Row)
+	name := permit.NameOf(&row.Row)
 	delete(c.newestByName, name)
 	if reason == "" {
 		return
 	}
 
-	insert := poisonrows.Insert{
+	insert := permit.Insert{
 		Name: name, GTID: string(row.Position), Number: row.Number, CommitMicros: row.Micros, Reason: reason,
 	}
 	skipped := slices.ContainsFunc(c.from.Skips, func(s checkpoint.Skip) bool { return s.Position == insert.Position() })
 	switch {
 	case skipped: // the relay applies a stored skip before a permit, so it will not halt here
-	case len(c.count.Rows) == poisonrows.MaxRows:
+	case len(c.count.Rows) == permit.MaxRows:
 		c.count.HasMore = true
 	case name.ID == "": // a row without a key cannot be looked up, so it can never count as corrected
-		c.count.Rows = append(c.count.Rows, poisonrows.Row{Insert: insert, State: poisonrows.StillPoison})
+		c.count.Rows = append(c.count.Rows, permit.Row{Insert: insert, State: permit.StillPoison})
 	default:
 		// The row stays Gone unless classify finds its version.
-		counted := poisonrows.Row{Insert: insert, State: poisonrows.Gone}
+		counted := permit.Row{Insert: insert, State: permit.Gone}
 		// A skip lists a row under its id column, even if the primary key is something else.
 		if name.Key != "" && len(row.ID) > 0 {
 			counted.ColumnID = loss.ID(string(row.ID))
@@ -179,7 +179,7 @@ func (c *counter) addInsert(row *outboxread.Row, reason router.Reason) {
 // classify sets the state of a counted row from the table's version. The row is Corrected if that version has a valid
 // record which fits its topic and does not go to the stalled topic. An error means that the state could not be
 // determined, and ends the count.
-func (c *counter) classify(ctx context.Context, row *poisonrows.Row, version *outboxread.Row) error {
+func (c *counter) classify(ctx context.Context, row *permit.Row, version *outboxread.Row) error {
 	// If a later INSERT has reused the key, version is a different row, and the counted row stays Gone.
 	if c.newestByName[row.Name] != row.Insert {
 		return nil
@@ -196,10 +196,10 @@ func (c *counter) classify(ctx context.Context, row *poisonrows.Row, version *ou
 	// The size is measured with the replay header (republish.Marked), because the relay adds it to a corrected row.
 	switch {
 	case hasRecord && err == nil && !c.isTooLarge(ctx, republish.Marked(&c.rec, time.Now())):
-		row.State = poisonrows.Corrected
+		row.State = permit.Corrected
 	case err == nil, errors.As(err, new(*router.Poison)):
 		// The table's version is ignored or rejected by the rules, is too large, or still goes to the stalled topic.
-		row.State = poisonrows.StillPoison
+		row.State = permit.StillPoison
 	default:
 		return err
 	}

@@ -16,7 +16,7 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/kafka/recordsize"
 	"outbox-relay/internal/mysql/catalog"
-	"outbox-relay/internal/poisonrows"
+	"outbox-relay/internal/permit"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/router"
@@ -73,7 +73,7 @@ func routingReader(t *testing.T, s Server, topic string) Reader {
 	return Reader{Rules: &outboxread.Reader{Router: rules, Encoder: keyEncoder{}}, Server: s, TopicLimit: limitOf}
 }
 
-func statesOf(count *poisonrows.Count, err error) string {
+func statesOf(count *permit.Count, err error) string {
 	if err != nil {
 		return "error"
 	}
@@ -135,14 +135,14 @@ func TestARowIsCountedOnlyOnEvidence(t *testing.T) {
 
 func TestACountEndsAtItsLimit(t *testing.T) {
 	c := counter{
-		from: new(checkpoint.Checkpoint), count: &poisonrows.Count{Rows: make(poisonrows.Rows, poisonrows.MaxRows-1)},
+		from: new(checkpoint.Checkpoint), count: &permit.Count{Rows: make(permit.Rows, permit.MaxRows-1)},
 	}
 	for _, wantMore := range []bool{false, true} {
 		_ = each("=", true, func(row *outboxread.Row) error {
 			c.addInsert(row, router.ReasonNullKey)
 			return nil
 		})
-		if len(c.count.Rows) != poisonrows.MaxRows || c.count.HasMore != wantMore {
+		if len(c.count.Rows) != permit.MaxRows || c.count.HasMore != wantMore {
 			t.Errorf("%d rows are counted, and More is %t, want %t", len(c.count.Rows), c.count.HasMore, wantMore)
 		}
 	}
@@ -182,7 +182,7 @@ func TestOnlyARowThatIsCorrectedAndRoutedGetsARecord(t *testing.T) {
 		t.Errorf("the survey has found %q", got)
 	}
 
-	count.Rows[1].State, count.Rows[2].State = poisonrows.Gone, poisonrows.Corrected
+	count.Rows[1].State, count.Rows[2].State = permit.Gone, permit.Corrected
 	versions, err := r.ReadVersions(t.Context(), count.Rows)
 	for i, v := range versions {
 		if err != nil || (v.Record != nil) != (i == 0) {
@@ -198,17 +198,17 @@ func TestOnlyARowThatIsCorrectedAndRoutedGetsARecord(t *testing.T) {
 
 // A row that a lookup misses would stay gone, and could be discarded.
 func TestASurveyFindsRowsInEveryBatchAndTableByTheirOwnKey(t *testing.T) {
-	named := func(name poisonrows.Name) poisonrows.Row {
-		return poisonrows.Row{Name: name, State: poisonrows.Gone}
+	named := func(name permit.Name) permit.Row {
+		return permit.Row{Name: name, State: permit.Gone}
 	}
-	rows := slices.Repeat(poisonrows.Rows{named(poisonrows.Name{Table: "app.a", ID: "9"})}, poisonrows.BatchRows+1)
-	rows = append(rows, named(poisonrows.Name{Table: "app.o", Key: loss.ID("id", "k"), ID: loss.ID("1", "k")}))
+	rows := slices.Repeat(permit.Rows{named(permit.Name{Table: "app.a", ID: "9"})}, permit.BatchRows+1)
+	rows = append(rows, named(permit.Name{Table: "app.o", Key: loss.ID("id", "k"), ID: loss.ID("1", "k")}))
 	r := readerOf(t, &server{table: "1=k"})
 
-	if err := r.ClassifyByRouting(t.Context(), rows); err != nil || rows[len(rows)-1].State != poisonrows.Corrected {
+	if err := r.ClassifyByRouting(t.Context(), rows); err != nil || rows[len(rows)-1].State != permit.Corrected {
 		t.Errorf("the last row is %s, and the error is %v", rows[len(rows)-1].State, err)
 	}
-	if err := r.ClassifyByRouting(t.Context(), poisonrows.Rows{named(poisonrows.Name{Table: "`", ID: "1"})}); err == nil {
+	if err := r.ClassifyByRouting(t.Context(), permit.Rows{named(permit.Name{Table: "`", ID: "1"})}); err == nil {
 		t.Error("an invalid table name is accepted")
 	}
 }

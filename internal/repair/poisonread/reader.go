@@ -22,7 +22,7 @@ import (
 	"outbox-relay/internal/kafka/republish"
 	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
-	"outbox-relay/internal/poisonrows"
+	"outbox-relay/internal/permit"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
@@ -51,16 +51,16 @@ type Reader struct {
 }
 
 // ReadVersions returns the checksum of each row as it is in its table now, or 0 if the row is gone. It is a
-// poisonrows.VersionReader.
+// permit.VersionReader.
 //
 // Each of rows is a poison INSERT, with the State and the checksum (Sum) that the table's version had when the rows
 // were counted. If that State is Corrected and the checksum is still the same, the result also has the row's record.
-func (r Reader) ReadVersions(ctx context.Context, rows poisonrows.Rows) ([]poisonrows.TableVersion, error) {
-	versions, now := make([]poisonrows.TableVersion, len(rows)), time.Now()
+func (r Reader) ReadVersions(ctx context.Context, rows permit.Rows) ([]permit.TableVersion, error) {
+	versions, now := make([]permit.TableVersion, len(rows)), time.Now()
 	err := r.forEachTableVersion(ctx, rows, func(i int, row *outboxread.Row) error {
 		v := &versions[i]
 		v.Sum = checksumOf(row.Cells)
-		if rows[i].State != poisonrows.Corrected || v.Sum != rows[i].Sum {
+		if rows[i].State != permit.Corrected || v.Sum != rows[i].Sum {
 			return nil
 		}
 
@@ -75,7 +75,7 @@ func (r Reader) ReadVersions(ctx context.Context, rows poisonrows.Rows) ([]poiso
 // INSERT. The record has the INSERT's commit time and the replay header, and is not yet encoded with a schema. The
 // result is nil if the rules reject or ignore the row.
 func (r Reader) correctedRecord(
-	insert *poisonrows.Insert, row *outboxread.Row, now time.Time,
+	insert *permit.Insert, row *outboxread.Row, now time.Time,
 ) (*router.Record, error) {
 	// The record replaces the INSERT, so it normally has the INSERT's binlog position.
 	var rec router.Record
@@ -105,9 +105,9 @@ func (r Reader) correctedRecord(
 // index in rows and the table's version. If several of the rows have the same key, each is visited with the same
 // version. A table that no longer exists is treated as empty.
 func (r Reader) forEachTableVersion(
-	ctx context.Context, rows poisonrows.Rows, visit func(int, *outboxread.Row) error,
+	ctx context.Context, rows permit.Rows, visit func(int, *outboxread.Row) error,
 ) error {
-	indexes := map[poisonrows.Name][]int{}
+	indexes := map[permit.Name][]int{}
 	for i := range rows {
 		indexes[rows[i].Name] = append(indexes[rows[i].Name], i)
 	}
@@ -115,7 +115,7 @@ func (r Reader) forEachTableVersion(
 	scan := outboxread.Scan{ConnCache: new(outboxread.ConnCache)}
 	defer scan.ConnCache.Close()
 
-	seen := map[poisonrows.Name]bool{}
+	seen := map[permit.Name]bool{}
 	for _, named := range rows.ByTable() {
 		table, err := r.findTable(named.Table)
 		if err != nil {
@@ -166,16 +166,16 @@ func (r Reader) findTable(text string) (*outboxread.Table, error) {
 
 // nameByKey returns the Name of a row that was read from a table. It uses the key columns in named, which are those
 // that identified the row in its INSERT, so that the two names can be compared. A nil Key stands for the column id.
-func nameByKey(named loss.Rows, row *outboxread.Row) poisonrows.Name {
+func nameByKey(named loss.Rows, row *outboxread.Row) permit.Name {
 	if named.Key == nil {
-		return poisonrows.Name{Table: named.Table, ID: loss.ID(string(row.ID))}
+		return permit.Name{Table: named.Table, ID: loss.ID(string(row.ID))}
 	}
 
 	var values []string
 	for _, column := range named.Key {
 		values = append(values, string(row.AppendText(nil, row.Column(column))))
 	}
-	return poisonrows.Name{Table: named.Table, Key: loss.ID(named.Key...), ID: loss.ID(values...)}
+	return permit.Name{Table: named.Table, Key: loss.ID(named.Key...), ID: loss.ID(values...)}
 }
 
 // checksumOf returns a checksum of a row's values. It uses no random seed, because the relay compares its result with

@@ -14,8 +14,8 @@ import (
 
 	"outbox-relay/internal/deadletter"
 	"outbox-relay/internal/deadletter/backlog"
+	"outbox-relay/internal/kafka/publisher"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay/kafka"
 )
 
 func TestBacklogCountsOnlyWaitingDeadLetters(t *testing.T) {
@@ -68,8 +68,8 @@ func TestBacklogCountsOnlyWaitingDeadLetters(t *testing.T) {
 	}
 }
 
-func (f *fixture) letters() *kafka.Letters {
-	l, err := kafka.OpenLetters(f.t.Context(), f.o.Kafka, f.o.Topic, deadletter.Group(f.o.Relay))
+func (f *fixture) letters() *publisher.Letters {
+	l, err := publisher.OpenLetters(f.t.Context(), f.o.Kafka, f.o.Topic, deadletter.Group(f.o.Relay))
 	f.must(err)
 	f.t.Cleanup(func() { l.Close() })
 	return l
@@ -78,11 +78,11 @@ func (f *fixture) letters() *kafka.Letters {
 func TestBacklogReadsEachDeadLetterOnce(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, "p")
-	var cursor kafka.LetterCursor
+	var cursor publisher.LetterCursor
 	read := 0
 	for _, more := range []string{"p", "", "pp"} {
 		f.append(more)
-		_, err := f.letters().Follow(t.Context(), 0, kafka.Place{Offset: -1}, &cursor, func(kafka.Letter) error {
+		_, err := f.letters().Follow(t.Context(), 0, publisher.Place{Offset: -1}, &cursor, func(publisher.Letter) error {
 			read++
 			return nil
 		})

@@ -14,9 +14,9 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/internal/cleanup/afterpublish"
 	"outbox-relay/internal/deadletter"
+	"outbox-relay/internal/kafka/publisher"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/relay"
-	"outbox-relay/relay/kafka"
 	"outbox-relay/router"
 )
 
@@ -158,7 +158,7 @@ type deadLetterIndex map[fingerprint][]deadLetter
 // readDeadLetters reads and indexes all dead letters of the relay, in any state.
 func (q *Queue) readDeadLetters(ctx context.Context) (deadLetterIndex, error) {
 	all := deadLetterIndex{}
-	err := q.Read(ctx, kafka.Reading{All: true}, func(e *deadletter.Entry, message kafka.Letter) error {
+	err := q.Read(ctx, publisher.Reading{All: true}, func(e *deadletter.Entry, message publisher.Letter) error {
 		l := deadLetter{location: e.Location, position: e.Position, table: strings.ToLower(e.Table), timestamp: e.Timestamp}
 		acked, alreadyMatched := q.AckStatus(message)
 		l.redrivenByOffset, l.alreadyMatched = e.State == deadletter.Redriven, alreadyMatched

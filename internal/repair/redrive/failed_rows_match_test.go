@@ -11,14 +11,14 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/internal/cleanup/afterpublish"
 	"outbox-relay/internal/deadletter"
-	"outbox-relay/relay/kafka"
+	"outbox-relay/internal/kafka/publisher"
 	"outbox-relay/router"
 )
 
 // memoryTopic is a partition of dead letters, and a sender that takes them all.
 type memoryTopic struct {
 	records []*router.Record
-	place   kafka.Place
+	place   publisher.Place
 	err     error // of each read and write
 }
 
@@ -31,20 +31,20 @@ func (m *memoryTopic) add(rec router.Record, position string) {
 	m.records = append(m.records, &rec)
 }
 
-func (m *memoryTopic) Read(_ context.Context, _ kafka.Reading, receive func(kafka.Letter) error) error {
+func (m *memoryTopic) Read(_ context.Context, _ publisher.Reading, receive func(publisher.Letter) error) error {
 	err := m.err
 	for offset, rec := range m.records {
-		err = errors.Join(err, receive(kafka.Letter{Offset: int64(offset), Record: rec}))
+		err = errors.Join(err, receive(publisher.Letter{Offset: int64(offset), Record: rec}))
 	}
 	return err
 }
 
-func (m *memoryTopic) Places(context.Context) (map[int32]kafka.Place, error) {
-	return map[int32]kafka.Place{0: m.place}, nil
+func (m *memoryTopic) Places(context.Context) (map[int32]publisher.Place, error) {
+	return map[int32]publisher.Place{0: m.place}, nil
 }
 
 func (m *memoryTopic) Annotate(_ int32, offset int64, note string) error {
-	m.place = kafka.Place{Offset: offset, Note: note}
+	m.place = publisher.Place{Offset: offset, Note: note}
 	return m.err
 }
 
@@ -59,7 +59,7 @@ func (m *memoryTopic) open(t *testing.T, publish bool) (*Queue, deadLetterIndex)
 	t.Helper()
 	inner, err := deadletter.Open(t.Context(), deadletter.Options{Topic: "dead"}, m)
 	if err == nil && publish {
-		err = inner.NewRedriveRun(m, deadletter.Plan{}).Run(t.Context(), kafka.Reading{All: true})
+		err = inner.NewRedriveRun(m, deadletter.Plan{}).Run(t.Context(), publisher.Reading{All: true})
 	}
 	if err != nil {
 		t.Fatal(err)

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"outbox-relay/internal/deadletter"
+	"outbox-relay/internal/kafka/publisher"
 	"outbox-relay/internal/support/backoff"
-	"outbox-relay/relay/kafka"
 )
 
 // This file publishes the pending dead letters of a Queue (queue.go), and then lets the relay release its parked keys.
@@ -40,7 +40,7 @@ func (q *Queue) Publish(ctx context.Context, plan deadletter.Plan) (deadletter.R
 
 	run := q.NewRedriveRun(s, plan)
 	// All reads from the oldest retained dead letter, instead of from the group's committed offset.
-	err = run.Run(ctx, kafka.Reading{All: true})
+	err = run.Run(ctx, publisher.Reading{All: true})
 	releasesKeys := q.options.ParksKeys && !plan.DryRun
 	if err == nil && releasesKeys && q.ReachedEnd() {
 		err = q.catchUp(ctx, run)
@@ -69,7 +69,7 @@ func (q *Queue) catchUp(ctx context.Context, run *deadletter.RedriveRun) error {
 
 		before := run.Result
 		// Read only from the committed offset. If that offset then falls short of the end, a dead letter has stayed pending.
-		if err := run.Run(ctx, kafka.Reading{}); err != nil || !q.ReachedEnd() {
+		if err := run.Run(ctx, publisher.Reading{}); err != nil || !q.ReachedEnd() {
 			return err
 		}
 		if run.Result != before {

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"outbox-relay/internal/deadletter"
+	"outbox-relay/internal/kafka/publisher"
 	"outbox-relay/relay"
-	"outbox-relay/relay/kafka"
 )
 
 // stopTimeout limits the wait for outstanding acknowledgements after an error or a signal.
@@ -20,7 +20,7 @@ const stopTimeout = 4 * time.Second
 type Options struct {
 	deadletter.Options
 
-	Kafka kafka.Options
+	Kafka publisher.Options
 	// Encoder encodes the values that did not fit their schema when the relay first tried to publish them. It may be nil.
 	Encoder relay.Encoder
 }
@@ -32,8 +32,8 @@ type Queue struct {
 	SinkWarnings []string // the Kafka publisher's warnings during the last call of Publish
 
 	options    Options
-	topic      *kafka.Letters // the client for the dead-letter topic and its consumer group
-	disconnect func()         // cancels the context of the connections
+	topic      *publisher.Letters // the client for the dead-letter topic and its consumer group
+	disconnect func()             // cancels the context of the connections
 }
 
 // Open connects to Kafka, and reads the dead letters and their stored states. The caller must close the Queue.
@@ -46,7 +46,7 @@ func Open(ctx context.Context, o Options) (*Queue, error) {
 	q := &Queue{options: o, disconnect: func() { stop(); cancel() }}
 
 	var err error
-	if q.topic, err = kafka.OpenLetters(connected, o.Kafka, o.Topic, deadletter.Group(o.Relay)); err != nil {
+	if q.topic, err = publisher.OpenLetters(connected, o.Kafka, o.Topic, deadletter.Group(o.Relay)); err != nil {
 		q.disconnect()
 		return nil, err
 	}
@@ -69,7 +69,7 @@ func ReadProgress(ctx context.Context, o Options) (*deadletter.Progress, error) 
 	ctx, disconnect := context.WithCancel(ctx)
 	defer disconnect()
 
-	topic, err := kafka.OpenLetters(ctx, o.Kafka, o.Topic, deadletter.Group(o.Relay))
+	topic, err := publisher.OpenLetters(ctx, o.Kafka, o.Topic, deadletter.Group(o.Relay))
 	if err != nil {
 		return nil, err
 	}

@@ -12,9 +12,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"outbox-relay/internal/deadletter"
+	"outbox-relay/internal/kafka/publisher"
 	"outbox-relay/internal/repair/redrive"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay/kafka"
 	"outbox-relay/relay/relaytest"
 )
 
@@ -43,7 +43,7 @@ func newFixtureOn(t *testing.T, k *sandbox.Kafka, kinds string) *fixture {
 	topic := k.NewTopic(t, 1, nil)
 	f := &fixture{t: t, target: k.NewTopic(t, 1, nil)}
 	f.o = redrive.Options{
-		Kafka: kafka.Options{Brokers: k.Addrs()}, Relay: topic, Topic: topic,
+		Kafka: publisher.Options{Brokers: k.Addrs()}, Relay: topic, Topic: topic,
 	}
 	f.append(kinds)
 	return f

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"outbox-relay/internal/deadletter/backlog"
+	"outbox-relay/internal/kafka/publisher"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay/kafka"
 )
 
 func TestRedrivenDeadLettersDoNotComeBack(t *testing.T) {
@@ -19,7 +19,7 @@ func TestRedrivenDeadLettersDoNotComeBack(t *testing.T) {
 	k := sandbox.RunKafka(t, sandbox.KafkaOptions{Properties: map[string]string{
 		"offsets.retention.minutes": "1", "offsets.retention.check.interval.ms": "200",
 	}})
-	place := func(f *fixture) kafka.Place {
+	place := func(f *fixture) publisher.Place {
 		letters := f.letters()
 		defer letters.Close()
 		places, err := letters.Places(t.Context())

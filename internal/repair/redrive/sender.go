@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"outbox-relay/internal/deadletter"
+	"outbox-relay/internal/kafka/publisher"
 	"outbox-relay/internal/problem"
 	"outbox-relay/relay"
-	"outbox-relay/relay/kafka"
 	"outbox-relay/relay/kafkasink"
 	"outbox-relay/router"
 )
@@ -51,7 +51,7 @@ type kafkaSender struct {
 func newKafkaSender(ctx context.Context, o *Options, dryRun bool) (s *kafkaSender, err error) {
 	s = &kafkaSender{options: o, dryRun: dryRun}
 	if create := o.Kafka.CreateTopics; !create.Enabled && !create.ByBroker {
-		s.existingTopics, err = kafka.ListTopics(ctx, o.Kafka)
+		s.existingTopics, err = publisher.ListTopics(ctx, o.Kafka)
 	}
 	return s, err
 }
@@ -217,7 +217,7 @@ func (s *kafkaSender) abortSend(cause error) {
 // refusalOf converts the sink's error for a poison record to a deadletter.RefusedError. It prefers the publisher's own
 // error, if there is one.
 func refusalOf(poison *relay.Poison) error {
-	if cause, ok := errors.AsType[*kafka.PoisonError](poison); ok {
+	if cause, ok := errors.AsType[*publisher.PoisonError](poison); ok {
 		return &deadletter.RefusedError{Err: cause}
 	}
 	return &deadletter.RefusedError{Err: poison}

@@ -5,7 +5,7 @@ import (
 	"context"
 	"errors"
 
-	"outbox-relay/internal/poisonrows"
+	"outbox-relay/internal/permit"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/repair/poisonread"
@@ -25,35 +25,35 @@ import (
 // in place of an INSERT.
 type correctedRows struct {
 	reader   poisonread.Reader
-	rows     poisonrows.Rows                // the INSERTs that cannot be published, in commit order
-	indexes  map[poisonrows.RowPosition]int // the index of each INSERT in rows
-	lookedUp bool                           // lookUpInTables has succeeded, so the states in rows are valid
-	versions *poisonrows.PermitCursor       // reads the corrected rows in batches; set by lookUpInTables
+	rows     permit.Rows                // the INSERTs that cannot be published, in commit order
+	indexes  map[permit.RowPosition]int // the index of each INSERT in rows
+	lookedUp bool                       // lookUpInTables has succeeded, so the states in rows are valid
+	versions *permit.Cursor             // reads the corrected rows in batches; set by lookUpInTables
 }
 
-func positionOf(row *outboxread.Row) poisonrows.RowPosition {
-	return poisonrows.RowPosition{GTID: string(row.Position), Number: row.Number}
+func positionOf(row *outboxread.Row) permit.RowPosition {
+	return permit.RowPosition{GTID: string(row.Position), Number: row.Number}
 }
 
 // currentName returns the table and primary key of a binlog row. If the table has been renamed since the INSERT, the
 // result has the table's current name.
-func (c *correctedRows) currentName(row *outboxread.Row) poisonrows.Name {
-	name := poisonrows.NameOf(&row.Row)
+func (c *correctedRows) currentName(row *outboxread.Row) permit.Name {
+	name := permit.NameOf(&row.Row)
 	name.Table = router.TableName(c.reader.Rules.TableOf(row)).String()
 	return name
 }
 
 // addUnpublishable collects an INSERT that cannot be published. The row starts as Gone, until it is found in its table.
-// The call has no effect after the lookup, for a row without a key, or once poisonrows.MaxRows rows are collected.
+// The call has no effect after the lookup, for a row without a key, or once permit.MaxRows rows are collected.
 func (c *correctedRows) addUnpublishable(row *outboxread.Row) {
 	name, at := c.currentName(row), positionOf(row)
-	if c.lookedUp || name.ID == "" || len(c.rows) == poisonrows.MaxRows {
+	if c.lookedUp || name.ID == "" || len(c.rows) == permit.MaxRows {
 		return
 	}
 
-	insert := poisonrows.Insert{Name: name, GTID: at.GTID, Number: at.Number, CommitMicros: row.Micros}
+	insert := permit.Insert{Name: name, GTID: at.GTID, Number: at.Number, CommitMicros: row.Micros}
 	c.indexes[at] = len(c.rows)
-	c.rows = append(c.rows, poisonrows.Row{Insert: insert, State: poisonrows.Gone})
+	c.rows = append(c.rows, permit.Row{Insert: insert, State: permit.Gone})
 }
 
 // lookUpInTables sets the state of each collected row from its table. If it fails, no row counts as corrected or as
@@ -62,13 +62,13 @@ func (c *correctedRows) lookUpInTables(ctx context.Context, selected outboxread.
 	err := c.reader.ClassifyByRouting(ctx, c.rows)
 	// ClassifyByRouting has changed the state of each row that it found in its table. If all rows are still Gone, none
 	// could be mistaken for a correction, and the binlog need not be read again.
-	if err == nil && len(c.rows.In(poisonrows.Gone)) < len(c.rows) {
+	if err == nil && len(c.rows.In(permit.Gone)) < len(c.rows) {
 		err = c.detectReusedKeys(ctx, selected)
 	}
 
 	// No permit is sent to the relay here. The cursor is used only to read the rows in batches and to detect changes.
 	c.lookedUp, c.versions = err == nil,
-		poisonrows.NewPermitCursor(&poisonrows.Permit{Rows: c.rows}, c.reader.ReadVersions)
+		permit.NewCursor(&permit.Permit{Rows: c.rows}, c.reader.ReadVersions)
 	return err
 }
 
@@ -87,14 +87,14 @@ func (c *correctedRows) detectReusedKeys(ctx context.Context, selected outboxrea
 	source.OnUnreadable = func(l loss.Loss) { unreadErr = errors.New("their ids may have been used again: " + l.Detail) }
 	defer func() { source.OnUnreadable = nil }()
 
-	indexByName := map[poisonrows.Name]int{}
+	indexByName := map[permit.Name]int{}
 	toTheEnd := outboxread.Selection{Since: selected.Since, Table: selected.Table}
 	err := source.ReadBinlog(ctx, toTheEnd, func(row *outboxread.Row) error {
 		// indexByName has the keys of the collected INSERTs that this read has already seen. It is checked before the current
 		// row is added, so that a row does not count as reusing its own key.
 		name := c.currentName(row)
 		if i, reused := indexByName[name]; reused {
-			c.rows[i].State = poisonrows.Gone
+			c.rows[i].State = permit.Gone
 		}
 		if i, listed := c.indexes[positionOf(row)]; listed {
 			indexByName[name] = i
@@ -105,7 +105,7 @@ func (c *correctedRows) detectReusedKeys(ctx context.Context, selected outboxrea
 }
 
 // hasState reports whether the lookup has found the row of an INSERT to be in the given state. c may be nil.
-func (c *correctedRows) hasState(row *outboxread.Row, state poisonrows.State) bool {
+func (c *correctedRows) hasState(row *outboxread.Row, state permit.State) bool {
 	if c == nil || !c.lookedUp {
 		return false
 	}
@@ -116,13 +116,13 @@ func (c *correctedRows) hasState(row *outboxread.Row, state poisonrows.State) bo
 // correctedRecord returns the record of the corrected row for an INSERT. The record is not yet encoded with a schema.
 // The result is nil if the row is not corrected, or has changed since the lookup.
 func (c *correctedRows) correctedRecord(ctx context.Context, row *outboxread.Row) (*router.Record, error) {
-	if !c.hasState(row, poisonrows.Corrected) {
+	if !c.hasState(row, permit.Corrected) {
 		return nil, nil
 	}
 
 	// ConsumeRow advances the cursor, and reads the next batch of rows from the tables when necessary.
 	_, rec, err := c.versions.ConsumeRow(ctx, c.rows[c.indexes[positionOf(row)]].Insert)
-	if errors.Is(err, poisonrows.ErrRowChanged) {
+	if errors.Is(err, permit.ErrRowChanged) {
 		return nil, nil
 	}
 	return rec, err

@@ -22,14 +22,14 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/internal/kafka/kafkaread"
+	"outbox-relay/internal/kafka/publisher"
 	"outbox-relay/internal/kafka/recordsize"
 	"outbox-relay/internal/kafka/republish"
-	"outbox-relay/internal/poisonrows"
+	"outbox-relay/internal/permit"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/repair/poisonread"
 	"outbox-relay/relay"
-	"outbox-relay/relay/kafka"
 	"outbox-relay/router"
 )
 
@@ -68,7 +68,7 @@ type Request struct {
 type Replayer struct {
 	Rows     *outboxread.Reader         // reads the rows and builds their records
 	Cluster  *kafkaread.Cluster         // describes the topics
-	Kafka    kafka.Options              // configures the publisher
+	Kafka    publisher.Options          // configures the publisher
 	Progress *outboxread.Progress       // reports the current phase and the number of rows read
 	Polls    func(context.Context) bool // reports whether the relay's checkpoint was written in poll mode
 	// EarlierRules returns a reader with the rules that applied when a row of the binlog was written, or nil if those
@@ -125,7 +125,7 @@ func (r *Replayer) Plan(ctx context.Context, q Request) (Result, error) {
 	q.Rate = 0
 	r.corrected = &correctedRows{
 		reader:  poisonread.Reader{Rules: r.Rows, Server: r.Rows, IDHeaders: r.IDHeaders},
-		indexes: map[poisonrows.RowPosition]int{},
+		indexes: map[permit.RowPosition]int{},
 	}
 
 	// The first count collects the INSERTs that cannot be published. If there are any, look for their corrected rows, and

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"outbox-relay/internal/kafka/kafkaread"
-	"outbox-relay/internal/poisonrows"
+	"outbox-relay/internal/permit"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/support/quote"
@@ -128,7 +128,7 @@ func (s *selector) selectRow(row *outboxread.Row, rec *router.Record, routed boo
 // row's id or else its binlog position. A prefix is added if the row is known to be deleted, because no command can
 // then publish it from its table.
 func (s *selector) listedName(row *outboxread.Row) rowName {
-	if s.corrected.hasState(row, poisonrows.Gone) {
+	if s.corrected.hasState(row, permit.Gone) {
 		return deletedPrefix + nameOf(row)
 	}
 	return nameOf(row)

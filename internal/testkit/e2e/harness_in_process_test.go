@@ -14,13 +14,13 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/checkpoint/filestore"
+	"outbox-relay/internal/kafka/publisher"
 	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/lease"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/relay"
-	"outbox-relay/relay/kafka"
 	"outbox-relay/router"
 )
 
@@ -118,9 +118,9 @@ func (p *inprocess) openSink(t *testing.T, log *slog.Logger) func(relay.SinkHook
 				allowed = func() bool { return !g.shut.Load() && h.Allowed() }
 			}
 			opened++
-			k, err := kafka.New(kafka.Options{
+			k, err := publisher.New(publisher.Options{
 				Brokers: p.kafka.Addrs(), Acked: h.Acked, Allowed: allowed, Logger: log,
-				Poisoned: func(e *kafka.PoisonError) { t.Errorf("a record is poison: %v", e) },
+				Poisoned: func(e *publisher.PoisonError) { t.Errorf("a record is poison: %v", e) },
 			})
 			return realSink{k}, err
 		}
@@ -166,8 +166,8 @@ func (r *running) waitSaved(t *testing.T, s *e2e.Site) {
 	})
 }
 
-// realSink is a kafka.Publisher as a relay.Sink.
-type realSink struct{ *kafka.Publisher }
+// realSink is a publisher.Publisher as a relay.Sink.
+type realSink struct{ *publisher.Publisher }
 
 func (s realSink) Stats() relay.SinkStats {
 	st := s.Publisher.Stats()

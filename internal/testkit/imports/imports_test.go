@@ -59,30 +59,30 @@ var rules = []rule{
 	}},
 	{name: "relay", imports: []string{
 		"binlog", "binlog/*", "router", "checkpoint", "snapshot",
-		"internal/cleanup/afterpublish", "internal/table/pendingrows",
+		"internal/cleanup/afterpublish", "internal/poll",
 		"internal/mysql/mysqlsession", "relay/hold", "internal/kafka/stall", "internal/support/spool",
-		"internal/mysql/lease", "internal/resume", "internal/wiring", "internal/poisonrows",
+		"internal/mysql/lease", "internal/resume", "internal/wiring", "internal/permit",
 		"internal/table/rulehistory", "internal/table/rowdiff", "internal/mysql/ddl", "internal/status/stored",
 		"internal/table/gaps", "internal/mysql/catalog", "internal/mysql/mysqlconn",
 	}},
-	{name: "relay/kafka", imports: []string{
-		"router", "relay/kafka/produce", "internal/kafka/conn", "internal/kafka/txn", "internal/kafka/kafkaread",
+	{name: "internal/kafka/publisher", imports: []string{
+		"router", "internal/kafka/publisher/produce", "internal/kafka/conn", "internal/kafka/txn", "internal/kafka/kafkaread",
 		"internal/kafka/stall", "internal/kafka/permission", "internal/kafka/newtopic",
 	}},
-	{name: "relay/kafka/produce"},
+	{name: "internal/kafka/publisher/produce"},
 	{name: "relay/kafkasink", imports: []string{
-		"router", "relay", "relay/kafka", "checkpoint", "checkpoint/kafkastore", "internal/kafka/conn",
+		"router", "relay", "internal/kafka/publisher", "checkpoint", "checkpoint/kafkastore", "internal/kafka/conn",
 		"internal/kafka/txn", "internal/kafka/stall", "internal/kafka/kafkaread",
 	}},
 	{name: "internal/sink/stdout", imports: []string{"router"}},
-	{name: "relay/fleet", imports: []string{"relay", "internal/poisonrows"}},
-	{name: "internal/app/httpd", imports: []string{"relay", "internal/report", "internal/poisonrows"}},
+	{name: "relay/fleet", imports: []string{"relay", "internal/permit"}},
+	{name: "internal/app/httpd", imports: []string{"relay", "internal/report", "internal/permit"}},
 	{name: "internal/status/stored", imports: []string{
 		"binlog", "checkpoint", "internal/table/rulehistory", "internal/mysql/catalog",
 	}, pure: true},
 	{name: "internal/report", imports: []string{"relay", "router"}},
 	{name: "internal/app/preflight", imports: []string{
-		"snapshot", "binlog", "binlog/*", "router", "router/debezium", "checkpoint", "checkpoint/kafkastore", "relay/kafka",
+		"snapshot", "binlog", "binlog/*", "router", "router/debezium", "checkpoint", "checkpoint/kafkastore", "internal/kafka/publisher",
 		"internal/mysql/servercheck", "internal/mysql/mysqlsession", "internal/mysql/binlogfile", "internal/kafka/conn",
 		"internal/mysql/mysqlconn", "internal/mysql/catalog", "internal/resume", "internal/kafka/permission",
 		"internal/kafka/newtopic",
@@ -104,7 +104,7 @@ var rules = []rule{
 		"internal/app/httpd", "internal/app/preflight", "internal/app", "internal/repair/redrive", "internal/readback/outboxread",
 		"internal/repair/replay", "internal/readback/verify", "internal/report",
 		"internal/adopt/watch", "internal/repair/fix", "internal/status/stored", "internal/app/*",
-		"internal/deadletter", "internal/poisonrows", "internal/mysql/mysqlconn", "internal/mysql/catalog",
+		"internal/deadletter", "internal/permit", "internal/mysql/mysqlconn", "internal/mysql/catalog",
 	}},
 	{name: "internal/app/authtoken", imports: []string{
 		"config", "internal/kafka/conn", "internal/mysql/mysqlsession",
@@ -118,10 +118,10 @@ var rules = []rule{
 	{name: "internal/app/edit", imports: componentsAnd("setup", "inspect", "start", "check")},
 	{name: "internal/app/operate", imports: componentsAnd("setup", "inspect", "start", "check", "edit")},
 	{name: "internal/app", imports: componentsAnd("*")},
-	{name: "internal/wiring", imports: []string{"checkpoint", "internal/poisonrows", "internal/table/gaps"}, pure: true},
-	{name: "internal/poisonrows", imports: []string{"binlog", "binlog/gtid", "router"}, pure: true},
+	{name: "internal/wiring", imports: []string{"checkpoint", "internal/permit", "internal/table/gaps"}, pure: true},
+	{name: "internal/permit", imports: []string{"binlog", "binlog/gtid", "router"}, pure: true},
 	{name: "internal/repair/poisonread", imports: []string{
-		"binlog", "binlog/*", "router", "checkpoint", "internal/poisonrows", "internal/mysql/mysqlconn",
+		"binlog", "binlog/*", "router", "checkpoint", "internal/permit", "internal/mysql/mysqlconn",
 		"internal/readback/outboxread", "internal/readback/verify", "internal/kafka/republish", "internal/mysql/catalog",
 	}},
 	{name: "internal/resume", imports: []string{"binlog", "binlog/gtid", "checkpoint"}, pure: true},
@@ -129,13 +129,13 @@ var rules = []rule{
 	{name: "internal/table/outbox", imports: []string{
 		"binlog", "binlog/*", "router", "internal/mysql/catalog", "internal/mysql/mysqlconn", "internal/mysql/primary",
 	}},
-	{name: "internal/deadletter", imports: []string{"router", "relay", "relay/kafka"}, pure: true},
+	{name: "internal/deadletter", imports: []string{"router", "relay", "internal/kafka/publisher"}, pure: true},
 	{name: "internal/deadletter/backlog", imports: []string{
-		"internal/deadletter", "relay/kafka", "internal/kafka/permission",
+		"internal/deadletter", "internal/kafka/publisher", "internal/kafka/permission",
 	}},
 	{name: "internal/repair/redrive", imports: []string{
 		"internal/deadletter",
-		"binlog", "binlog/*", "router", "relay", "relay/kafka", "relay/kafkasink", "internal/cleanup/afterpublish",
+		"binlog", "binlog/*", "router", "relay", "internal/kafka/publisher", "relay/kafkasink", "internal/cleanup/afterpublish",
 	}},
 	{name: "internal/cleanup/afterpublish", imports: []string{
 		"binlog", "binlog/*", "router", "checkpoint", "internal/table/rowscan", "internal/mysql/servercheck",
@@ -153,7 +153,7 @@ var rules = []rule{
 	{name: "internal/table/rowtopics", imports: []string{
 		"binlog/event", "router", "router/debezium", "internal/mysql/mysqlconn", "internal/mysql/catalog",
 	}},
-	{name: "internal/table/pendingrows", imports: []string{
+	{name: "internal/poll", imports: []string{
 		"binlog", "binlog/*", "router", "internal/cleanup/afterpublish", "internal/mysql/mysqlsession",
 		"internal/table/rowscan",
 		"internal/mysql/mysqlconn", "internal/mysql/primary", "internal/mysql/catalog", "internal/table/outbox",
@@ -165,12 +165,12 @@ var rules = []rule{
 		"internal/mysql/jsonpath",
 	}},
 	{name: "internal/repair/replay", imports: []string{
-		"binlog", "router", "relay", "relay/kafka", "internal/kafka/republish", "internal/kafka/kafkaread",
+		"binlog", "router", "relay", "internal/kafka/publisher", "internal/kafka/republish", "internal/kafka/kafkaread",
 		"internal/readback/outboxread", "internal/table/outbox", "internal/table/rowid",
-		"internal/poisonrows", "internal/kafka/recordsize", "internal/repair/poisonread",
+		"internal/permit", "internal/kafka/recordsize", "internal/repair/poisonread",
 	}},
 	{name: "internal/readback/verify", imports: []string{
-		"binlog", "binlog/*", "router", "checkpoint", "relay/kafka", "internal/support/extsort", "internal/kafka/kafkaread",
+		"binlog", "binlog/*", "router", "checkpoint", "internal/kafka/publisher", "internal/support/extsort", "internal/kafka/kafkaread",
 		"internal/readback/outboxread", "internal/deadletter", "internal/kafka/republish",
 		"internal/mysql/jsonpath", "internal/cleanup/afterpublish", "internal/table/rulehistory",
 		"internal/readback/prefilter", "internal/table/outbox", "snapshot", "internal/mysql/catalog",
@@ -178,7 +178,7 @@ var rules = []rule{
 	}},
 	{name: "internal/repair/fix", imports: []string{
 		"binlog/gtid", "router", "checkpoint", "config", "relay", "internal/report", "internal/readback/outboxread",
-		"internal/deadletter", "internal/readback/verify", "internal/status/stored", "internal/poisonrows",
+		"internal/deadletter", "internal/readback/verify", "internal/status/stored", "internal/permit",
 		"internal/table/gaps",
 	}, pure: true},
 	{name: "internal/readback/audit", imports: []string{
@@ -197,7 +197,7 @@ var rules = []rule{
 		"router",
 	}},
 	{name: "internal/adopt/takeover", imports: []string{
-		"binlog", "binlog/*", "router", "relay/kafka", "internal/readback/outboxread", "internal/kafka/republish",
+		"binlog", "binlog/*", "router", "internal/kafka/publisher", "internal/readback/outboxread", "internal/kafka/republish",
 		"internal/adopt/watch", "internal/mysql/jsonpath", "internal/support/timetext", "config",
 	}},
 	{name: "internal/adopt/production", imports: []string{"config"}},
@@ -208,7 +208,7 @@ var rules = []rule{
 		"internal/mysql/mysqlconn", "internal/mysql/catalog", "internal/mysql/servercheck",
 	}},
 	{name: "internal/kafka/schemaregistry", imports: []string{"router", "internal/mysql/jsonpath"}},
-	{name: "internal/tracing", imports: []string{"binlog", "binlog/*", "config", "router", "relay/kafka"}},
+	{name: "internal/tracing", imports: []string{"binlog", "binlog/*", "config", "router", "internal/kafka/publisher"}},
 	{name: "internal/mysql/jsonpath", imports: []string{"binlog/*"}, pure: true},
 	{name: "internal/readback/prefilter", imports: []string{"internal/support/spool"}},
 	{name: "internal/support/extsort", imports: []string{"internal/support/spool"}},
@@ -220,8 +220,8 @@ var rules = []rule{
 	{name: "internal/support/tracetext", pure: true},
 	{name: "internal/kafka/conn", imports: []string{"internal/kafka/kerberos"}},
 	{name: "internal/kafka/kerberos"},
-	{name: "internal/kafka/republish", imports: []string{"router", "relay", "relay/kafka", "relay/kafkasink"}},
-	{name: "internal/kafka/recordsize", imports: []string{"router", "relay/kafka/produce"}},
+	{name: "internal/kafka/republish", imports: []string{"router", "relay", "internal/kafka/publisher", "relay/kafkasink"}},
+	{name: "internal/kafka/recordsize", imports: []string{"router", "internal/kafka/publisher/produce"}},
 	{name: "internal/kafka/admin", pure: true},
 	{name: "internal/kafka/newtopic"},
 	{name: "internal/kafka/permission", imports: []string{"internal/kafka/conn"}},
@@ -283,7 +283,7 @@ func componentsAnd(layers ...string) []string {
 		"internal/adopt/*", "internal/cleanup/*", "internal/kafka/*", "internal/mysql/*", "internal/problem/*",
 		"internal/readback/*", "internal/repair/*", "internal/report", "internal/support/*", "internal/table/*",
 		"internal/wiring", "internal/resume", "internal/deadletter", "internal/deadletter/backlog",
-		"internal/poisonrows", "internal/repair/poisonread",
+		"internal/permit", "internal/repair/poisonread",
 	}
 	for _, layer := range layers {
 		imports = append(imports, "internal/app/"+layer)
@@ -319,7 +319,7 @@ var impure = []string{
 
 // onlyIn are libraries that production packages use in one place.
 var onlyIn = map[string][]string{
-	"github.com/IBM/sarama":   {"relay/kafka", "relay/kafka/*", "checkpoint/kafkastore", "kit/inbox"},
+	"github.com/IBM/sarama":   {"internal/kafka/publisher", "internal/kafka/publisher/*", "checkpoint/kafkastore", "kit/inbox"},
 	"github.com/spf13/cobra":  {"cmd/*"},
 	"github.com/knadh/koanf/": {"config"},
 }
@@ -368,7 +368,7 @@ func TestFaultsAreFound(t *testing.T) {
 	t.Parallel()
 	for name, p := range map[string]listed{
 		"upwards":                     {"outbox-relay/router", []string{"outbox-relay/relay"}},
-		"across":                      {"outbox-relay/relay/kafka", []string{"outbox-relay/binlog"}},
+		"across":                      {"outbox-relay/internal/kafka/publisher", []string{"outbox-relay/binlog"}},
 		"the reader in the SQL layer": {"outbox-relay/internal/mysql/catalog", []string{"outbox-relay/binlog"}},
 		"a leaf":                      {"outbox-relay/config", []string{"outbox-relay/router"}},
 		"I/O in a pure one":           {"outbox-relay/binlog/jsonb", []string{"net/http"}},
@@ -377,7 +377,7 @@ func TestFaultsAreFound(t *testing.T) {
 		"tests in the wiring":         {"outbox-relay/internal/app", []string{"outbox-relay/internal/testkit/e2e"}},
 		"records in cmd":              {"outbox-relay/cmd/outbox-relay", []string{"outbox-relay/relay/kafkasink"}},
 		"a second publisher":          {"outbox-relay/relay", []string{"github.com/IBM/sarama"}},
-		"a second MySQL client":       {"outbox-relay/internal/table/pendingrows", []string{goMySQL + "mysql"}},
+		"a second MySQL client":       {"outbox-relay/internal/poll", []string{goMySQL + "mysql"}},
 		"upwards in the wiring":       {"outbox-relay/internal/app/setup", []string{"outbox-relay/internal/app/check"}},
 		"the deleter in a reader": {
 			"outbox-relay/internal/readback/outboxread", []string{"outbox-relay/internal/cleanup/afterpublish"},
