@@ -26,6 +26,8 @@ import (
 
 // Options configure a Reader.
 type Options struct {
+	Hooks
+
 	Name      string          // the relay's name: the replica UUID and the default server id derive from it
 	Login     mysqlconn.Login // Address is replaced by each of Addresses in turn
 	Addresses []string        // tried in order; each IP address of a host name counts as a server
@@ -34,41 +36,16 @@ type Options struct {
 	ServerID uint32              // 0 derives it from Name
 	Tables   []catalog.TableName // watched tables or patterns (see TableName.IsPattern); all other rows are skipped
 	Start    *gtid.Set           // the transactions already published; the Reader copies it
-	// Columns is the result of an earlier Reader's Columns for Start, or nil.
-	Columns json.RawMessage
 	// AssumeColumns names the columns of rows that halted the reader with ReasonColumnsUnknown. Each entry has the
 	// form that the halt prints: "GTID schema.table(column, ...)".
 	AssumeColumns []string
-	// Servers is the result of an earlier Reader's Servers for Start, or nil.
-	Servers json.RawMessage
-	// Place holds an earlier Reader's binlog coordinates, or is zero. It helps to find and verify Start.
-	Place     Place
-	Heartbeat time.Duration
+	Heartbeat     time.Duration
 
 	// Own is the table that holds the relay's checkpoint, if there is one. See Transaction.Own.
 	Own catalog.TableName
 
-	// OtherOutboxes are outbox tables, or patterns, besides Tables. Their rows are skipped, and they affect only
-	// Transaction.Alone. The list may repeat entries of Tables.
-	OtherOutboxes []catalog.TableName
-
 	// Deletes also returns deleted rows, except very large ones. See Transaction.RowDeleted. They count in Row.Number.
 	Deletes bool
-
-	// WatchUpdates, if not nil, is called for each transaction that updates or deletes rows of a watched table.
-	WatchUpdates func() UpdateWatch
-
-	// Retired are unwatched tables whose inserts are reported.
-	Retired []RetiredTable
-
-	// SchemaChanged, if not nil, is called for each DDL statement on any table, before Next returns its transaction. It
-	// must not block. Tables may then be empty.
-	SchemaChanged func(SchemaChange)
-	// CatchUps list the transactions that are read again for a single table. An entry for an unwatched table is ignored.
-	CatchUps []CatchUp
-	// RenamedTo, if not nil, returns the current name of a table, which is its argument unless the table was renamed. The
-	// columns of a table that is gone are looked up under that name. A view under the old name counts as a missing table.
-	RenamedTo func(catalog.TableName) catalog.TableName
 
 	// HaltOnCaseVariant halts at any insert into an unwatched table that Tables would match if case were ignored.
 	HaltOnCaseVariant bool
@@ -82,29 +59,15 @@ type Options struct {
 	// ContinueDiverged continues without transactions that were read and that the server lacks (see Transaction.Lost).
 	// SkipGap continues after unread transactions that the server has purged. Both try every other address first.
 	ContinueDiverged, SkipGap bool
-	// Gap is the number of purged transactions that were skipped to reach Start. The gap metric shows it until the
-	// position is first compared with a server.
-	Gap uint64
 
 	Memory     int64  // bytes of open transactions kept in memory; more are spooled to disk
 	RowLimit   int64  // size in bytes of the largest row that is kept whole
 	SpoolDir   string // a directory on a disk, not tmpfs
 	SpoolLimit int64  // bytes of open transactions on disk
-	// ReserveSpool, if not nil, is told each new size of the open transactions on disk. If it refuses a larger one, the
-	// Reader disconnects, and reads the transaction again once Allowed returns true. It must not block.
-	ReserveSpool func(size int64) bool
 
-	// Lost, if not nil, is called when the Reader may have skipped rows, before Next returns anything later. It must not
-	// block. It is unrelated to Transaction.Lost, which is about transactions that were read.
-	Lost func(loss.Loss)
-	// BeforeWait, if not nil, is called before each wait for the server, so that the caller can flush its batch.
-	BeforeWait func()
 	// Linger is the pause after a small read, which lets the next read return several transactions. It adds at most
 	// that much latency, and none after an idle period or during a backlog, when reads are large.
-	Linger time.Duration
-	// Allowed, if not nil, is called before each dump is requested. While it returns false, Next waits and calls it
-	// again. A new dump ends any older one of the same name, so only the active relay may request one. It must not block.
-	Allowed    func() bool
+	Linger     time.Duration
 	Logger     *slog.Logger
 	Registerer prometheus.Registerer // may be nil
 }

@@ -10,24 +10,25 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"outbox-relay/binlog"
-	"outbox-relay/relay"
+	"outbox-relay/internal/readback/auditing"
+	"outbox-relay/internal/status"
 )
 
 // idleAuditor makes no passes.
-type idleAuditor struct{ relay.Auditor }
+type idleAuditor struct{ auditing.Auditor }
 
 func (idleAuditor) Describe(chan<- *prometheus.Desc) {}
 func (idleAuditor) Collect(chan<- prometheus.Metric) {}
 func (idleAuditor) Run(ctx context.Context)          { <-ctx.Done() }
 func (idleAuditor) State() json.RawMessage           { return nil }
 func (idleAuditor) Skipped(string)                   {}
-func (idleAuditor) Status() relay.AuditStatus        { return relay.AuditStatus{} }
+func (idleAuditor) Status() status.Audit             { return status.Audit{} }
 
 func TestTheAuditWaitsUntilTheSourceHasAcceptedThePosition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t)
-		var hooks relay.AuditHooks
-		g.options.NewAuditor = func(_ json.RawMessage, h relay.AuditHooks) relay.Auditor {
+		var hooks auditing.Hooks
+		g.options.NewAuditor = func(_ json.RawMessage, h auditing.Hooks) auditing.Auditor {
 			hooks = h
 			return idleAuditor{}
 		}

@@ -8,8 +8,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/relay"
 )
 
 // What a source remembers of columns is stored with the position that it belongs to, also when the position stands still, and the next source
@@ -25,7 +25,7 @@ func TestRememberedColumnsGoWithThePosition(t *testing.T) {
 		}
 		var got []string
 		open := g.options.OpenSource
-		g.options.OpenSource = func(start *gtid.Set, hooks relay.SourceHooks, reg prometheus.Registerer) (relay.Source, error) {
+		g.options.OpenSource = func(start *gtid.Set, hooks binlog.Hooks, reg prometheus.Registerer) (binlog.TransactionReader, error) {
 			got = append(got, string(hooks.Columns))
 			return open(start, hooks, reg)
 		}

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/sink"
 )
 
 // With exactly-once delivery, a consumer must never see a record whose row the relay would publish again after a crash.
@@ -20,7 +21,7 @@ import (
 // three under mu, and cut holds mu. The pump may block in Publish with mu held, but only for buffer space, which the
 // previous transaction frees without mu.
 type committer struct {
-	sink     Transactional
+	sink     sink.Transactional
 	saver    *saver
 	progress *progress
 	points   Points
@@ -50,7 +51,7 @@ type pendingCommit struct {
 	checkpoint *checkpoint.Checkpoint
 }
 
-func newCommitter(sink Transactional, s *saver, p *progress, points Points) *committer {
+func newCommitter(sink sink.Transactional, s *saver, p *progress, points Points) *committer {
 	return &committer{sink: sink, saver: s, progress: p, points: points, commitSlot: make(chan struct{}, 1)}
 }
 

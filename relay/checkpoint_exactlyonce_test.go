@@ -12,12 +12,15 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/poison"
+	"outbox-relay/internal/sink"
+	"outbox-relay/internal/status"
 	"outbox-relay/relay"
 )
 
 // ledger is a transactional sink: what it commits is stored in the rig's place.
 type ledger struct {
-	sink
+	idleSink
 	place *place
 	due   chan struct{}
 
@@ -31,7 +34,7 @@ type ledger struct {
 
 func transactional(g *rig) *ledger {
 	l := &ledger{place: g.place, due: make(chan struct{}, 1), lost: make(chan error, 1)}
-	g.options.OpenSink = func(h relay.SinkHooks, _ prometheus.Registerer) (relay.Sink, error) {
+	g.options.OpenSink = func(h sink.Hooks, _ prometheus.Registerer) (sink.Sink, error) {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		l.hooks, l.cut, l.refuse = h, nil, nil
@@ -145,7 +148,7 @@ func TestAnAbortedTransactionStartsOverFromTheCheckpoint(t *testing.T) {
 				g.source.foreign(t, 11, true)
 				after(interval)
 				g.source.foreign(t, 12, true)
-				aborted := errors.Join(relay.ErrSinkAborted, errors.New("it took too long"))
+				aborted := errors.Join(sink.ErrAborted, errors.New("it took too long"))
 				if where == "sending" {
 					l.lost <- aborted
 				} else {
@@ -157,7 +160,7 @@ func TestAnAbortedTransactionStartsOverFromTheCheckpoint(t *testing.T) {
 				if want := []string{uuid + ":1-10", uuid + ":1-11"}; strings.Join(g.opened, " ") != strings.Join(want, " ") {
 					t.Errorf("sources were opened at %q, want %q", g.opened, want)
 				}
-				g.wantRole(relay.RoleActive)
+				g.wantRole(status.RoleActive)
 				if _, runs := g.lease.runsNow(); runs != 1 {
 					t.Errorf("the lease was given up: %d runs", runs)
 				}
@@ -175,11 +178,11 @@ func TestAFencedSinkStandsBy(t *testing.T) {
 		g.start()
 		after(interval)
 		g.place.savedByAnother()
-		l.lost <- errors.Join(relay.ErrSinkFenced)
+		l.lost <- errors.Join(sink.ErrFenced)
 		after(interval)
-		g.wantRole(relay.RoleStandby)
+		g.wantRole(status.RoleStandby)
 		after(10 * interval) // nobody holds the lease: it was somebody without it
-		g.wantRole(relay.RoleActive)
+		g.wantRole(status.RoleActive)
 		g.mustStop()
 	})
 }
@@ -190,7 +193,7 @@ func TestAFencedSinkEndsARelayThatMayNotStandBy(t *testing.T) {
 		g.options.NoStandby = true
 		g.start()
 		g.place.savedByAnother()
-		l.lost <- relay.ErrSinkFenced
+		l.lost <- sink.ErrFenced
 		if err := <-g.done; !errors.Is(err, relay.ErrActive) {
 			t.Errorf("got %v", err)
 		}
@@ -254,7 +257,7 @@ func TestARowThatIsRefusedWhileTheRelayStandsStartsOver(t *testing.T) {
 				if s := g.relay.Status(); s.HaltReason != string(binlog.ReasonPurged) {
 					t.Errorf("the halt is %q", s.Halted)
 				}
-				l.hooks.Poisoned(&relay.Poison{Reason: "too_large", Position: uuid + ":11#0"})
+				l.hooks.Poisoned(&poison.Poison{Reason: "too_large", Position: uuid + ":11#0"})
 				l.mu.Lock()
 				l.held = nil
 				l.mu.Unlock()
@@ -273,7 +276,7 @@ func TestAHaltWithoutARowStandsUnderExactlyOnce(t *testing.T) {
 	scenario(t, func(t *testing.T, g *rig) {
 		l := transactional(g)
 		g.start()
-		l.hooks.Poisoned(&relay.Poison{Reason: "parked", Topic: "dead", Err: errors.New("too many keys")})
+		l.hooks.Poisoned(&poison.Poison{Reason: "parked", Topic: "dead", Err: errors.New("too many keys")})
 		after(100 * interval)
 		if s := g.relay.Status(); l.opened != 1 || !strings.Contains(s.Halted, "rows can not be published (parked)") {
 			t.Errorf("%d sessions, the halt is %q", l.opened, s.Halted)

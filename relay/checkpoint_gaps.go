@@ -11,6 +11,7 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/table/gaps"
@@ -140,7 +141,7 @@ func (s *session) examineGaps(ctx context.Context) {
 		if err := g.examine(ctx, time.Since(lastAnswer)); err == nil {
 			lastAnswer = time.Now()
 		} else if ctx.Err() == nil {
-			s.log.Warn("cannot check whether a start or a change of rules has left out rows; retrying", "err", Sentence(err))
+			s.log.Warn("cannot check whether a start or a change of rules has left out rows; retrying", "err", status.Sentence(err))
 		}
 		async.Notify(s.saver.requested)
 
@@ -162,7 +163,7 @@ func (g *openGaps) examine(ctx context.Context, failingFor time.Duration) (faile
 		case evidence.Obstacle != "" && failingFor < obstaclePatience:
 			evidence, failed = gaps.Evidence{Undecided: true}, errors.Join(failed, errors.New(evidence.Obstacle))
 		case err != nil && failingFor >= gapPatience:
-			evidence = gaps.Evidence{Obstacle: Sentence(err)}
+			evidence = gaps.Evidence{Obstacle: status.Sentence(err)}
 		case err != nil:
 			evidence, failed = gaps.Evidence{Undecided: true}, errors.Join(failed, err)
 		}
@@ -187,7 +188,7 @@ func (g *openGaps) examine(ctx context.Context, failingFor time.Duration) (faile
 // rows are published. An obstacle counts at once, and a gap that stays open is left to the next run.
 func (s *session) examineGapsBeforeExit(ctx context.Context) error {
 	if err := s.saver.gaps.examine(ctx, obstaclePatience); err != nil {
-		s.log.Warn("cannot check whether a start or a change of rules has left out rows", "err", Sentence(err))
+		s.log.Warn("cannot check whether a start or a change of rules has left out rows", "err", status.Sentence(err))
 	}
 	if s.committer != nil {
 		return s.committer.commit(ctx)

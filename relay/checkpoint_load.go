@@ -15,6 +15,7 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/permit"
 	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/table/rulehistory"
@@ -120,13 +121,13 @@ func (l *loader) nextSession(ctx context.Context) (*session, error) {
 		case fromStore && storeErr.Passing, fromStore && storeErr.Denied && l.isEstablished():
 			// The error is transient, or the store denies access to a process whose setup has worked before.
 			if !logged {
-				r.log.Warn("cannot use the checkpoint store; retrying", "err", Sentence(err))
+				r.log.Warn("cannot use the checkpoint store; retrying", "err", status.Sentence(err))
 				logged = true
 			}
 			r.setStoreError(err)
 		case loginFailed(err) && l.isEstablished():
 			if !logged {
-				r.log.Warn(msgLoginFails, "err", Sentence(err))
+				r.log.Warn(msgLoginFails, "err", status.Sentence(err))
 				logged = true
 			}
 			r.setStoreError(err)
@@ -269,7 +270,7 @@ func (l *loader) claim(ctx context.Context, term uint64) (*session, error) {
 // at. An instance that stops cleanly saves just before the takeover, whereas a lost host has not saved for a while.
 func logTakeover(log *slog.Logger, previous string, lastSaved time.Time) {
 	if !lastSaved.IsZero() { // zero if the previous instance never saved
-		log = log.With("previous", previous, "last_saved", formatUTC(lastSaved), "ago", quote.Span(time.Since(lastSaved)))
+		log = log.With("previous", previous, "last_saved", quote.UTC(lastSaved), "ago", quote.Span(time.Since(lastSaved)))
 	}
 	log.Info("this standby has taken over as the active instance")
 }

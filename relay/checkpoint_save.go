@@ -15,6 +15,7 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/resume"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/status/stored"
 	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/relay/hold"
@@ -44,7 +45,7 @@ type saver struct {
 	problems *stored.Session
 
 	store      checkpoint.Store
-	source     Source // nil during the session's first save
+	source     binlog.TransactionReader // nil during the session's first save
 	progress   *progress
 	partial    partialTransactions
 	skips      *rowSkips
@@ -252,7 +253,7 @@ func (s *saver) recordOutcome(ctx context.Context, p checkpoint.Position, c *che
 	if err != nil {
 		s.failures++
 		if s.failures == 1 && s.source != nil { // the loader reports a failed first save
-			s.log.Warn("cannot save the checkpoint; retrying", "err", Sentence(err))
+			s.log.Warn("cannot save the checkpoint; retrying", "err", status.Sentence(err))
 		}
 		s.saved.withLock(func() { s.saved.err = err })
 		s.metrics.saveFailures.Inc()
@@ -345,7 +346,7 @@ func (s *saver) saveBeforeStop() {
 	}
 	if err != nil {
 		s.log.Warn("cannot verify the stored checkpoint before stopping",
-			"position", s.saved.set.String(), "err", Sentence(err))
+			"position", s.saved.set.String(), "err", status.Sentence(err))
 	}
 }
 
@@ -367,7 +368,7 @@ func (s *saver) saveLosses() {
 		err = s.store.Save(ctx, c)
 	}
 	if err != nil {
-		s.log.Warn("cannot store the possible losses before stopping; only this log has them", "err", Sentence(err))
+		s.log.Warn("cannot store the possible losses before stopping; only this log has them", "err", status.Sentence(err))
 		return
 	}
 	s.history.losses.setSaved(open)
@@ -387,11 +388,11 @@ func (s *savedState) failure() error {
 	return s.err
 }
 
-func (s *savedState) status() CheckpointStatus {
+func (s *savedState) status() status.Checkpoint {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return CheckpointStatus{
-		GTIDSet: s.set.String(), BinlogFile: s.file, Position: s.pos, SavedAt: s.at, Error: Sentence(s.err),
+	return status.Checkpoint{
+		GTIDSet: s.set.String(), BinlogFile: s.file, Position: s.pos, SavedAt: s.at, Error: status.Sentence(s.err),
 	}
 }
 

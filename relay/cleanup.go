@@ -13,6 +13,7 @@ import (
 	"outbox-relay/internal/cleanup"
 	"outbox-relay/internal/cleanup/afterpublish"
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/sink"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
 )
@@ -52,17 +53,17 @@ func (s *session) attachMarking(o *afterpublish.Options, c *checkpoint.Checkpoin
 		s.cleanups = append(s.cleanups, cleaner)
 	}
 	s.tasks = append(s.tasks, func(ctx context.Context) { cleaner.Run(ctx, s.mayMark) })
-	s.amendStats = append(s.amendStats, func(stats *SinkStats) {
+	s.amendStats = append(s.amendStats, func(stats *sink.Stats) {
 		if err := cleaner.Err(); err != nil {
-			stats.addWarning(problem.From(problem.RetentionFailing, err).After("cannot apply after_publish.retention: ").
+			stats.AddWarning(problem.From(problem.RetentionFailing, err).After("cannot apply after_publish.retention: ").
 				Following([]problem.Code{problem.MySQLUnavailable}, "the retention is not deleting rows"))
 		}
 		for _, p := range cleaner.Problems() {
-			stats.addWarning(p)
+			stats.AddWarning(p)
 		}
 		deletesLater := cleaner.HasWork() || o.Rules.Delay() > 0
 		if deletesLater && s.auditor == nil && o.LossHolds() { // an audit reports this wait itself
-			stats.addWarning(retentionWaits)
+			stats.AddWarning(retentionWaits)
 		}
 	})
 
@@ -138,28 +139,28 @@ func (m *marking) finish(ctx, work context.Context) error {
 }
 
 // addErrorsToStats adds the errors of marking to stats.
-func (m *marking) addErrorsToStats(stats *SinkStats) {
+func (m *marking) addErrorsToStats(stats *sink.Stats) {
 	failing := func(what string, err error) problem.Problem {
 		return problem.From(problem.MarkingFailing, err).After(what+": ").Following(
 			[]problem.Code{problem.MySQLUnavailable, problem.MarkingFailing}, "published rows are not marked or deleted yet")
 	}
 	ofBinlog, ofSnapshot := m.Errors()
 	if err := cmp.Or(ofBinlog, ofSnapshot); err != nil {
-		stats.addWarning(failing("cannot mark or delete published rows", err))
+		stats.AddWarning(failing("cannot mark or delete published rows", err))
 	}
 	for _, p := range m.Problems() {
-		stats.addWarning(p)
+		stats.AddWarning(p)
 	}
 	if err := m.NoEffectError(); err != nil {
-		stats.addStall(failing("published rows cannot be marked", err).
+		stats.AddStall(failing("published rows cannot be marked", err).
 			Following([]problem.Code{problem.TableFailing}, problem.Implied))
 	}
 	if ofSnapshot != nil && m.session.progress.inSnapshot.Load() && m.SnapshotFull() {
-		stats.addStall(failing("the snapshot is waiting for its rows to be marked", ofSnapshot))
+		stats.AddStall(failing("the snapshot is waiting for its rows to be marked", ofSnapshot))
 	}
 }
 
-func (m *marking) beforeTransaction(ctx context.Context, from Source, tx *binlog.Transaction) error {
+func (m *marking) beforeTransaction(ctx context.Context, from binlog.TransactionReader, tx *binlog.Transaction) error {
 	if m.server == nil { // this is the session's first transaction
 		start := m.session.tracker.Position().Set
 		columns, err := from.Columns(start)

@@ -18,11 +18,12 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/cleanup"
 	"outbox-relay/internal/cleanup/afterpublish"
-	"outbox-relay/internal/kafka/stall"
 	"outbox-relay/internal/mysql/lease"
+	"outbox-relay/internal/poison"
 	"outbox-relay/internal/poll"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/sink"
 	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/wiring"
 	"outbox-relay/router"
@@ -30,7 +31,7 @@ import (
 
 // steadyLease reports a state that only the test changes.
 type steadyLease struct {
-	Lease
+	lease.Lease
 	state lease.State
 }
 
@@ -105,7 +106,7 @@ func newIdleSession(t *testing.T) *idleSession {
 	s := &idleSession{session: r.session, relay: r, source: &idleSource{status: connectedSource()}, out: new(idleSink)}
 	s.source.status.Address = s.source.status.Login.Address
 	s.saved.set, s.sink, s.pump = readThrough(10), s.out, newPump(s.session, s.out)
-	s.in = &binlogInput{pump: s.pump, Source: s.source}
+	s.in = &binlogInput{pump: s.pump, TransactionReader: s.source}
 	s.input, s.saver.source = s.in, s.source
 	return s
 }
@@ -126,16 +127,16 @@ type emptyStalledSink struct{ stalledSink }
 func (emptyStalledSink) Unacknowledged(func(*router.Record))     {}
 func (emptyStalledSink) PartitionOf(*router.Record, int32) int32 { return 0 }
 
-func (emptyStalledSink) Recall(string, bool, func(*router.Record, uint64) uint64) []stall.Record {
+func (emptyStalledSink) Recall(string, bool, func(*router.Record, uint64) uint64) []sink.RecalledRecord {
 	return nil
 }
 
 // stallOrders makes Kafka reject the topic "orders". The test may change the result.
 func (s *idleSession) stallOrders() *emptyStalledSink {
-	sink := new(emptyStalledSink)
-	sink.topics = []stall.Topic{{Name: "orders", Count: 1, Records: 1, Rejected: true, Isolated: true}}
-	s.stalls.sink = sink
-	return sink
+	out := new(emptyStalledSink)
+	out.topics = []sink.StalledTopic{{Name: "orders", Count: 1, Records: 1, Rejected: true, Isolated: true}}
+	s.stalls.sink = out
+	return out
 }
 
 // spool is like send, but the record waits in the spool for its stalled topic.
@@ -309,7 +310,7 @@ func TestAFailureIsListedUnlessTheRulesFindItAgain(t *testing.T) {
 	} {
 		listed := false
 		h := poisonHandler{onFailed: func(_, _, _ string) { listed = true }, onReproducibleFailure: func(_, _, _ string) {}}
-		if h.reportFailure(&Poison{Err: cause}); listed != want {
+		if h.reportFailure(&poison.Poison{Err: cause}); listed != want {
 			t.Errorf("%v: the failure is listed: %t", cause, listed)
 		}
 	}

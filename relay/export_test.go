@@ -9,17 +9,19 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/poison"
+	"outbox-relay/internal/sink"
 )
 
 // Room is the part of a session that bounds the transactions in flight.
 type Room struct {
 	progress *progress
 	limit    int
-	sink     Sink
+	sink     sink.Sink
 }
 
 // NewRoom makes a Room for at most limit transactions.
-func NewRoom(limit int, sink Sink) *Room {
+func NewRoom(limit int, sink sink.Sink) *Room {
 	return &Room{newProgress(checkpoint.NewTracker(&gtid.Set{})), limit, sink}
 }
 
@@ -45,16 +47,10 @@ func Done(b checkpoint.Begun, gtid string, commitMicros int64) int {
 // SkipApplies reports whether a stored skip passes a poison row.
 func SkipApplies(stored, row checkpoint.Skip) bool {
 	skips := newRowSkips([]checkpoint.Skip{stored})
-	name, _ := cutPosition(row.Position)
+	name, _ := poison.CutPosition(row.Position)
 	skips.dropStale([]byte(name), row.CommitMicros)
 	return skips.find(row.Position, row.Table, string(row.ID)) != nil
 }
-
-// DeadLetter makes the dead letter of a record.
-var DeadLetter = newDeadLetter
-
-// Acceptable makes a dead letter of one that its topic refuses.
-var Acceptable = fallbackDeadLetter
 
 // OpenPump opens a session without running it. It returns the publish method of its pump, set to a transaction's row.
 func OpenPump(

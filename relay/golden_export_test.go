@@ -1,8 +1,10 @@
 package relay
 
+import "outbox-relay/internal/poison"
+
 // The private constructors that golden_test.go uses.
 var (
-	GoldenRoutedPoison   = poisonFromRouter
+	GoldenRoutedPoison   = poison.FromRouter
 	GoldenRetentionWaits = retentionWaits
 	GoldenOnlyCopy       = errWaitingRowsPurged
 )

@@ -18,7 +18,8 @@ import (
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/problem/rowlist"
-	"outbox-relay/internal/report"
+	"outbox-relay/internal/sink"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/status/stored"
 	"outbox-relay/internal/table/gaps"
 	"outbox-relay/internal/table/rulehistory"
@@ -119,10 +120,10 @@ func outageSamples(s *golden.Section) {
 		golden.MySQLError(1045, "Access denied for user 'relay'@'10.0.0.7' (using password: YES)")))
 
 	s.Sample("Kafka does not respond", func(tr *golden.Trouble) {
-		tr.Sink = &relay.SinkStats{Records: 155, OldestAge: tr.Lasts, Connected: []string{}, LastAnswer: golden.Began}
+		tr.Sink = &sink.Stats{Records: 155, OldestAge: tr.Lasts, Connected: []string{}, LastAnswer: golden.Began}
 	})
 	s.Sample("Kafka responds, but acknowledges nothing", func(tr *golden.Trouble) {
-		tr.Sink = &relay.SinkStats{Records: 155, OldestAge: tr.Lasts, LastAnswer: golden.Began.Add(tr.Lasts)}
+		tr.Sink = &sink.Stats{Records: 155, OldestAge: tr.Lasts, LastAnswer: golden.Began.Add(tr.Lasts)}
 	})
 	s.Problems("MySQL has purged the binlog of rows that are waiting", func() []problem.Problem {
 		return []problem.Problem{problem.From(problem.OnlyCopy, relay.GoldenOnlyCopy)}
@@ -205,7 +206,7 @@ func warningSamples(s *golden.Section) {
 		return []problem.Problem{relay.GoldenRetentionWaits}
 	})
 	s.Problems("A reload has failed", func() []problem.Problem {
-		return []problem.Problem{report.ReloadFailed("<the error in the configuration>")}
+		return []problem.Problem{status.ReloadFailed("<the error in the configuration>")}
 	})
 	s.Problems("A rule does not fit its table", func() []problem.Problem {
 		return []problem.Problem{problem.New(problem.RuleWarning, golden.Unavailable)}

@@ -12,9 +12,11 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/poison"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/snapshot"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/router"
@@ -27,7 +29,7 @@ import (
 
 // HaltError is why a relay cannot continue without leaving out rows. Exactly one of Poison and Source is set.
 type HaltError struct {
-	Poison *Poison
+	Poison *poison.Poison
 	Source error // a *binlog.SourceError, columns that do not fit the rules, or a lost checkpoint
 
 	commitMicros int64          // of the halted row's transaction; 0 if unknown
@@ -38,25 +40,6 @@ type HaltError struct {
 	noDeadLetter bool           // the dead-letter topic does not exist
 	relay        *Relay         // the relay that waits in this halt; nil if the relay exits
 	extendedLoss *loss.Loss     // replaces the Unread of the source's error; see Relay.extendHaltLoss
-}
-
-// HaltStatus describes a halt in /status.
-type HaltStatus struct {
-	Reason       string    `json:"reason"`
-	PoisonReason string    `json:"poison_reason,omitempty"`
-	Message      string    `json:"message"` // what happened, and where
-	Since        time.Time `json:"since"`
-	GTID         string    `json:"gtid,omitempty"` // empty if the row was read from its table
-	Table        string    `json:"table,omitempty"`
-	ID           string    `json:"id,omitempty"` // the row's id, and not a problem's; may be empty
-	Topic        string    `json:"topic,omitempty"`
-	Remedy       string    `json:"remedy,omitempty"`   // how to continue without dropping anything
-	Retrying     bool      `json:"retrying"`           // the halt clears by itself once the cause is gone
-	Position     string    `json:"position,omitempty"` // the argument of Relay.Skip, if the halt can be skipped
-	Command      string    `json:"command,omitempty"`  // the command that ends the halt
-	Effect       string    `json:"effect,omitempty"`   // what Command does
-	// Loss is the reason of the possible loss that Command records, or empty.
-	Loss string `json:"possible_loss,omitempty"`
 }
 
 func isHalt(err error) bool { return errors.As(err, new(*HaltError)) }
@@ -106,6 +89,9 @@ func (h *HaltError) Error() string {
 	return quote.Terminal(text)
 }
 
+// IncludesAdvice keeps status.Sentence from repeating the checkpoint store's advice, which Error prints.
+func (*HaltError) IncludesAdvice() {}
+
 // Reason returns the reason label of the outbox_relay_halted metric.
 func (h *HaltError) Reason() string {
 	var source *binlog.SourceError
@@ -132,14 +118,14 @@ func (h *HaltError) unread() *loss.Loss {
 // cause returns what happened, and the steps that lose no rows. Their commands do not have the relay's flags yet.
 func (h *HaltError) cause() problem.Problem {
 	if p := h.Poison; p != nil {
-		found := problem.New(problem.PoisonRow, p.Error(), p.remedy()...)
+		found := problem.New(problem.PoisonRow, p.Error(), poisonRemedy(p)...)
 		found.Reason, found.Topic, found.Subject = p.Reason, p.Topic, p.Position
-		found.Countable = p.isPredictableFromBinlog()
+		found.Countable = p.IsPredictableFromBinlog()
 		if p.Table != "" {
 			found.Rows = problem.Rows{Count: 1, Table: p.Table}
 		}
 		if p.ID != "" {
-			found.Rows.FirstIDs = []string{p.idText()}
+			found.Rows.FirstIDs = []string{p.IDText()}
 		}
 		return found
 	}
@@ -245,9 +231,9 @@ func (h *HaltError) problem(since time.Time) problem.Problem {
 }
 
 // status returns all fields but Since.
-func (h *HaltError) status() HaltStatus {
+func (h *HaltError) status() status.Halt {
 	plan := planSkip(h)
-	s := HaltStatus{
+	s := status.Halt{
 		Reason: h.Reason(), Message: h.cause().What, Remedy: h.remedySteps().Line(), Retrying: h.retrying,
 		Position: plan.position, Command: h.command, Effect: plan.effect,
 	}
@@ -263,12 +249,12 @@ func (h *HaltError) status() HaltStatus {
 		s.PoisonReason = p.Reason
 		s.GTID = p.GTID
 		s.Table = p.Table
-		s.ID = p.idText()
+		s.ID = p.IDText()
 		s.Topic = p.Topic
 	case errors.As(h.Source, &source):
 		s.GTID = source.GTID
 	case errors.As(h.Source, &columns):
-		s.GTID, _ = cutPosition(columns.position)
+		s.GTID, _ = poison.CutPosition(columns.position)
 		s.Table = columns.table
 	}
 	if strings.HasPrefix(s.GTID, snapshot.PositionPrefix) || isPolled(s.GTID) {
@@ -340,26 +326,6 @@ func (e *lostCheckpoint) remedy() problem.Steps {
 		"a restart without it applies source.start, which can skip rows")
 }
 
-// Sentence returns the text of err, followed by the checkpoint store's advice if there is any.
-func Sentence(err error) string {
-	if err == nil {
-		return ""
-	}
-	h, halted := errors.AsType[*HaltError](err)
-	haltHasHint := halted && storeHint(h) != "" // the text of a halt includes its advice
-	if hint := storeHint(err); hint != "" && !haltHasHint {
-		return problem.Join(err.Error(), hint)
-	}
-	return err.Error()
-}
-
-func storeHint(err error) string {
-	if c, ok := errors.AsType[*checkpoint.Error](err); ok {
-		return c.Steps.Line()
-	}
-	return ""
-}
-
 // haltState is a relay's current halt and the operator's request to skip it. Safe for concurrent use.
 type haltState struct {
 	opts  *Options
@@ -406,7 +372,7 @@ func (s *haltState) set(h *HaltError) {
 		attrs = []any{"reason", now.Reason, "err", h}
 	}
 	if p := h.Poison; p != nil {
-		attrs = append(attrs, "gtid", p.GTID, "table", p.Table, "id", p.idText())
+		attrs = append(attrs, "gtid", p.GTID, "table", p.Table, "id", p.IDText())
 	}
 	s.opts.Logger.Error("halted", attrs...)
 }

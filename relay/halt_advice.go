@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/poison"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/table/rowid"
 	"outbox-relay/router"
@@ -21,8 +22,8 @@ import (
 // topicTimeout limits each query about the dead-letter topic.
 const topicTimeout = 3 * time.Second
 
-// remedy returns the change that publishes the row.
-func (p *Poison) remedy() problem.Steps {
+// poisonRemedy returns the change that publishes the row.
+func poisonRemedy(p *poison.Poison) problem.Steps {
 	if len(p.Steps) > 0 {
 		return p.Steps
 	}
@@ -70,7 +71,7 @@ func tableRemedy(table string, row *binlog.Row) problem.Step {
 }
 
 // topicRemedy returns the remedy for a record that the sink rejected.
-func topicRemedy(p *Poison) string {
+func topicRemedy(p *poison.Poison) string {
 	switch router.Reason(p.Reason) {
 	case "too_large":
 		return "raise max.message.bytes of topic " + p.Topic + " and reload; if the row exceeds a different limit, " +
@@ -119,33 +120,25 @@ var (
 )
 
 // missingTopic returns the topic that a dead letter of the row would wait for, or "". It may block for the network.
-func (o *Options) missingTopic(ctx context.Context, p *Poison) string {
+func (o *Options) missingTopic(ctx context.Context, p *poison.Poison) string {
 	if p == nil || o.MissingPoisonTopic == nil {
 		return ""
 	}
 	ctx, cancel := context.WithTimeout(ctx, topicTimeout)
 	defer cancel()
-	return o.MissingPoisonTopic(ctx, p.rule())
-}
-
-// rule returns the index of the row's rule, or router.NoRule if that is unknown.
-func (p *Poison) rule() int {
-	if routed, ok := errors.AsType[*router.Poison](p.Err); ok {
-		return routed.Rule
-	}
-	return int(router.NoRule)
+	return o.MissingPoisonTopic(ctx, p.Rule())
 }
 
 // checkDeadLetter returns an error if the dead-letter topic cannot take the row, which would stall the relay. If the
 // relay could write the dead letter but not read it, warning has a text to append to the result of the skip. It may
 // block for the network.
-func (o *Options) checkDeadLetter(ctx context.Context, p *Poison) (warning string, _ error) {
+func (o *Options) checkDeadLetter(ctx context.Context, p *poison.Poison) (warning string, _ error) {
 	var grants problem.Steps
 	var unwritable bool
 	if o.Wiring.DeadLetterACLs != nil {
 		asking, cancel := context.WithTimeout(ctx, topicTimeout)
 		defer cancel()
-		grants, unwritable = o.Wiring.DeadLetterACLs(asking, p.rule())
+		grants, unwritable = o.Wiring.DeadLetterACLs(asking, p.Rule())
 	}
 	if unwritable {
 		return "", problem.Wrap(errors.New("nothing was skipped: the relay may not write to poison.topic"), grants...)

@@ -12,11 +12,13 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/sink"
+	"outbox-relay/internal/status"
 	"outbox-relay/relay"
 )
 
 // wantCause checks why the relay is not ready; "" means ready.
-func (g *rig) wantCause(want relay.Cause, parts ...string) {
+func (g *rig) wantCause(want status.Cause, parts ...string) {
 	g.t.Helper()
 	s := g.relay.Status()
 	if s.Cause != want || s.Ready != (want == "") {
@@ -69,7 +71,7 @@ func TestAHaltCausedByTheServerClearsWithItsCause(t *testing.T) {
 		g.source.fails(errBinlogOff)
 		g.source.foreign(t, 11, false) // read before the halt
 		after(time.Minute)
-		g.wantCause(relay.CauseHalted, "no binlog")
+		g.wantCause(status.CauseHalted, "no binlog")
 		g.source.away.Store(false)
 		g.source.foreign(t, 12, true)
 		g.wantCause("")
@@ -88,7 +90,7 @@ func TestAHaltBeforeTheFirstPositionClearsWithItsCause(t *testing.T) {
 			return first(ctx)
 		}
 		g.start()
-		g.wantCause(relay.CauseHalted, "no binlog")
+		g.wantCause(status.CauseHalted, "no binlog")
 		after(2 * time.Minute)
 		g.wantCause("")
 		g.mustStop()
@@ -102,7 +104,7 @@ func TestAHaltedRelayStandsByAfterATakeover(t *testing.T) {
 		g.lease.give = false
 		g.lease.loseToOther()
 		after(interval)
-		if s := g.relay.Status(); s.Role != relay.RoleStandby || s.Halted != "" {
+		if s := g.relay.Status(); s.Role != status.RoleStandby || s.Halted != "" {
 			t.Errorf("the role is %s, the halt %q", s.Role, s.Halted)
 		}
 		g.mustStop()
@@ -117,7 +119,7 @@ func TestAReadOnlyStoreIsNamedAndDoesNotMoveTheFirstPosition(t *testing.T) {
 		}
 		g.start()
 		after(time.Minute)
-		g.wantCause(relay.CauseCheckpoint, "read-only; promote it")
+		g.wantCause(status.CauseCheckpoint, "read-only; promote it")
 		g.place.with(func() { g.place.fail = nil })
 		after(interval)
 		g.wantStored(uuid + ":1-10")
@@ -133,7 +135,7 @@ func TestACheckpointDeletedUnderTheLeaderIsRestored(t *testing.T) {
 				notice := g.lease.win
 				if noticed != "after regaining the lease" {
 					l := transactional(g)
-					notice = func() { l.lost <- relay.ErrSinkAborted }
+					notice = func() { l.lost <- sink.ErrAborted }
 				}
 				g.start()
 				g.source.foreign(t, 11, true)
@@ -156,9 +158,9 @@ func TestAReplacedStoreHaltsUntilItIsBack(t *testing.T) {
 		l := transactional(g)
 		g.start()
 		g.place.with(func() { g.place.blind = &checkpoint.Error{Op: "loading", Err: checkpoint.ErrLost} })
-		l.lost <- relay.ErrSinkAborted
+		l.lost <- sink.ErrAborted
 		after(time.Minute)
-		g.wantCause(relay.CauseHalted, uuid+":1-10")
+		g.wantCause(status.CauseHalted, uuid+":1-10")
 		if reason := g.relay.Status().HaltReason; reason != "checkpoint_lost" {
 			t.Errorf("the reason is %q", reason)
 		}
@@ -175,9 +177,9 @@ func TestFencingWithoutANewerTokenIsNoTakeover(t *testing.T) {
 			l := transactional(g)
 			g.options.NoStandby = true
 			g.start()
-			l.lost <- relay.ErrSinkFenced
+			l.lost <- sink.ErrFenced
 			after(interval)
-			g.wantRole(relay.RoleActive)
+			g.wantRole(status.RoleActive)
 			g.mustStop()
 		})
 	})

@@ -14,6 +14,8 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/poison"
+	"outbox-relay/internal/sink"
 	"outbox-relay/relay"
 	"outbox-relay/router"
 )
@@ -52,11 +54,11 @@ var (
 func withRows(g *rig, exactlyOnce bool, payloads ...string) (*table, *broker) {
 	t, b := &table{payloads: payloads, release: make(chan struct{})}, &broker{place: g.place}
 	g.options.StartSnapshot = true
-	g.options.PoisonPolicy = func(int) relay.PoisonPolicy { return relay.PoisonPolicy{Topic: "dead"} }
+	g.options.PoisonPolicy = func(int) poison.Policy { return poison.Policy{Topic: "dead"} }
 	g.options.OpenRows = func(from *checkpoint.Snapshot, position *gtid.Set, _ func()) (relay.RowSource, error) {
 		return &tableReader{table: t, position: position, base: from}, nil
 	}
-	g.options.OpenSink = func(h relay.SinkHooks, _ prometheus.Registerer) (relay.Sink, error) {
+	g.options.OpenSink = func(h sink.Hooks, _ prometheus.Registerer) (sink.Sink, error) {
 		p := &producer{hooks: h, broker: b, transactional: exactlyOnce}
 		if exactlyOnce {
 			return transactionalProducer{p}, nil
@@ -136,7 +138,7 @@ func (b *broker) String() string {
 
 // producer is the sink of one session. The broker's mu guards it.
 type producer struct {
-	sink
+	idleSink
 	broker        *broker
 	transactional bool
 
@@ -152,7 +154,7 @@ func (p *producer) Publish(_ context.Context, rec *router.Record, seq uint64) er
 	if p.halted {
 		return nil
 	}
-	bad := &relay.Poison{
+	bad := &poison.Poison{
 		Reason: "too_large", Table: rec.Table, ID: string(rec.ID), Position: string(rec.Headers[len(rec.Headers)-1].Value),
 	}
 	switch payload := string(rec.Value); {

@@ -16,6 +16,9 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/mysql/lease"
 	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/poison"
+	"outbox-relay/internal/sink"
+	"outbox-relay/internal/status"
 	"outbox-relay/relay"
 	"outbox-relay/router"
 )
@@ -31,7 +34,7 @@ type rig struct {
 	lease   *scriptedLease
 	place   *place
 	source  *source
-	sink    *sink
+	sink    *idleSink
 	opened  []string // first positions of the sources, in order
 	relay   *relay.Relay
 	cancel  context.CancelFunc
@@ -40,7 +43,7 @@ type rig struct {
 
 func newRig(t *testing.T) *rig {
 	t.Helper()
-	g := &rig{t: t, lease: newLease(), place: &place{}, source: newSource(), sink: &sink{}, done: make(chan error, 1)}
+	g := &rig{t: t, lease: newLease(), place: &place{}, source: newSource(), sink: &idleSink{}, done: make(chan error, 1)}
 	routes, err := router.New(router.Options{Rules: []router.Rule{{Table: "app.outbox_events"}}})
 	if err != nil {
 		t.Fatal(err)
@@ -49,12 +52,12 @@ func newRig(t *testing.T) *rig {
 		Name: "orders", Instance: "one", Tables: []string{"app.outbox_events"}, Router: routes,
 		OpenStore: g.place.open, Lease: g.lease,
 		FirstPosition: func(context.Context) (*gtid.Set, error) { return set(t, uuid+":1-10"), nil },
-		OpenSource: func(start *gtid.Set, hooks relay.SourceHooks, _ prometheus.Registerer) (relay.Source, error) {
+		OpenSource: func(start *gtid.Set, hooks binlog.Hooks, _ prometheus.Registerer) (binlog.TransactionReader, error) {
 			g.opened = append(g.opened, start.String())
 			g.source.allowed = hooks.Allowed
 			return g.source, nil
 		},
-		OpenSink: func(h relay.SinkHooks, _ prometheus.Registerer) (relay.Sink, error) {
+		OpenSink: func(h sink.Hooks, _ prometheus.Registerer) (sink.Sink, error) {
 			g.sink.hooks = h
 			return g.sink, nil
 		},
@@ -91,7 +94,7 @@ func (g *rig) mustStop() {
 	}
 }
 
-func (g *rig) wantRole(want relay.Role) {
+func (g *rig) wantRole(want status.Role) {
 	g.t.Helper()
 	if got := g.relay.Status().Role; got != want {
 		g.t.Errorf("the role is %s, want %s", got, want)
@@ -122,7 +125,7 @@ func set(t *testing.T, text string) *gtid.Set {
 	return s
 }
 
-// scriptedLease is a scripted relay.Lease: it is what the test says, while it runs.
+// scriptedLease is a scripted lease.Lease: it is what the test says, while it runs.
 type scriptedLease struct {
 	mu      sync.Mutex
 	state   lease.State
@@ -368,45 +371,47 @@ func (s *source) Columns(position *gtid.Set) (json.RawMessage, error) {
 	return s.columns(position), nil
 }
 
-// sink takes nothing; its Run and Drain are what is tested.
-type sink struct {
-	hooks relay.SinkHooks
+// idleSink takes nothing; its Run and Drain are what is tested.
+type idleSink struct {
+	hooks sink.Hooks
 	mu    sync.Mutex
 	runs  int
-	stats relay.SinkStats
+	stats sink.Stats
 	stuck bool // Drain waits for the end of its context
 }
 
-func (s *sink) Run(ctx context.Context) error {
+func (s *idleSink) Run(ctx context.Context) error {
 	s.count(1)
 	defer s.count(-1)
 	<-ctx.Done()
 	return nil
 }
 
-func (s *sink) count(n int) {
+func (s *idleSink) count(n int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.runs += n
 }
 
-func (s *sink) running() int {
+func (s *idleSink) running() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.runs
 }
 
-func (s *sink) Publish(context.Context, *router.Record, uint64) error                       { return nil }
-func (s *sink) Refuse(_ context.Context, _ *router.Record, _ uint64, p *relay.Poison) error { return p }
-func (s *sink) Flush()                                                                      {}
+func (s *idleSink) Publish(context.Context, *router.Record, uint64) error { return nil }
+func (s *idleSink) Refuse(_ context.Context, _ *router.Record, _ uint64, p *poison.Poison) error {
+	return p
+}
+func (s *idleSink) Flush() {}
 
-func (s *sink) Stats() relay.SinkStats {
+func (s *idleSink) Stats() sink.Stats {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.stats
 }
 
-func (s *sink) Drain(ctx context.Context) error {
+func (s *idleSink) Drain(ctx context.Context) error {
 	if !s.stuck {
 		return nil
 	}

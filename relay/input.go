@@ -2,14 +2,10 @@ package relay
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 
 	"outbox-relay/binlog"
-	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/mysql/catalog"
-	"outbox-relay/internal/problem/loss"
 )
 
 // input is where the pump's rows come from: the binlog, a snapshot or polling.
@@ -42,7 +38,7 @@ func (c inputContexts) orPaused(err error) error {
 // to it. The only implementation is marking, for after_publish.
 type follower interface {
 	// beforeTransaction precedes the rows of tx, and removes tx.Lost from the position. It may hold the pump back.
-	beforeTransaction(ctx context.Context, from Source, tx *binlog.Transaction) error
+	beforeTransaction(ctx context.Context, from binlog.TransactionReader, tx *binlog.Transaction) error
 	// beforeBatch holds a snapshot back while the follower is full, or until ctx ends.
 	beforeBatch(ctx context.Context)
 	// StageSnapshotRow precedes the routing of a snapshot row, and SnapshotRowEnqueued follows if the sink takes the
@@ -51,50 +47,6 @@ type follower interface {
 	SnapshotRowEnqueued()
 	// finish lets the follower catch up after the last save of a clean stop. ctx is that of Run.
 	finish(ctx, work context.Context) error
-}
-
-// Source returns committed transactions in order. *binlog.Reader implements it.
-type Source interface {
-	// Next blocks until there is a transaction. It is called again after a retryable *binlog.SourceError.
-	Next(ctx context.Context) (*binlog.Transaction, error)
-	Status() binlog.Status
-	Source() (server *binlog.Server, file string, position uint64)
-	// Columns returns the column layouts that a source needs to start at position, or nil. Safe for concurrent use.
-	Columns(position *gtid.Set) (json.RawMessage, error)
-	// Servers returns the facts about individual servers that a checkpoint at position keeps, or nil. Safe for concurrent
-	// use.
-	Servers(position *gtid.Set) (json.RawMessage, error)
-	// Updates returns the number of UPDATE events and schema changes of watched tables so far.
-	Updates() uint64
-	Close() error
-}
-
-// SourceHooks connect a source to its session. The functions are safe for concurrent use and do not block.
-type SourceHooks struct {
-	Columns    json.RawMessage // column layouts from the checkpoint, or nil
-	Place      binlog.Place    // binlog coordinates from the checkpoint; zero if unknown
-	BeforeWait func()          // call before waiting for the server, to flush the sink
-	Allowed    func() bool     // reports whether the source may start a binlog dump under the relay's name
-	Gap        uint64          // number of purged transactions that a snapshot replaced
-	Servers    json.RawMessage // what the previous source's Servers method returned, or nil
-	// Lost records a possible loss. Call it before anything after the loss is returned.
-	Lost func(loss.Loss)
-	// ReserveSpool is binlog.Options.ReserveSpool. It may be nil.
-	ReserveSpool func(size int64) bool
-	// Retired is binlog.Options.Retired.
-	Retired []binlog.RetiredTable
-	// SchemaChanged, CatchUps and RenamedTo are those of binlog.Options.
-	SchemaChanged func(binlog.SchemaChange)
-	CatchUps      []binlog.CatchUp
-	RenamedTo     func(catalog.TableName) catalog.TableName
-	// Former are tables to watch besides those of the rules, which have had these names.
-	Former []catalog.TableName
-	// OtherOutboxes is binlog.Options.OtherOutboxes.
-	OtherOutboxes []catalog.TableName
-	// Only, if it is set and has a rule, is watched instead of all others.
-	Only catalog.TableName
-	// WatchUpdates is binlog.Options.WatchUpdates. Only the goroutine that calls Next may use it.
-	WatchUpdates func() binlog.UpdateWatch
 }
 
 // RowSource returns rows that are read with SELECT, in batches. The binlog is read once a batch is caught up.

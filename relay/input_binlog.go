@@ -25,7 +25,7 @@ import (
 
 // binlogInput reads the transactions of a Source, and passes their rows to the pump.
 type binlogInput struct {
-	Source
+	binlog.TransactionReader
 
 	pump       *pump
 	follower   follower            // may be nil
@@ -51,7 +51,7 @@ func (s *session) openBinlog() error {
 	detector.OnEarlyDelete = s.saver.problems.RecordEarlyDelete
 
 	start := s.tracker.Position()
-	source, err := s.opts.OpenSource(start.Set, s.stalls.shareSpool(SourceHooks{
+	source, err := s.opts.OpenSource(start.Set, s.stalls.shareSpool(binlog.Hooks{
 		Columns: s.saver.columns, Servers: s.saver.servers, Place: s.saved.place(), Gap: s.gap,
 		BeforeWait: s.sink.Flush, Allowed: s.allowed, Lost: s.recordLoss,
 		Retired:       append(s.straysForSource(), s.saver.retired.forSource()...),
@@ -64,7 +64,7 @@ func (s *session) openBinlog() error {
 	}
 
 	in := &binlogInput{
-		pump: s.pump, Source: source, follower: s.follower, partial: s.saver.partial, updates: updates,
+		pump: s.pump, TransactionReader: source, follower: s.follower, partial: s.saver.partial, updates: updates,
 		readBeforeHalt: s.readBeforeHalt,
 		duplicates:     duplicateWatch{opts: s.opts, log: s.log, problems: s.saver.problems, highestIDs: map[string]uint64{}},
 	}
@@ -115,7 +115,7 @@ func (in *binlogInput) handleTransaction(read, enqueue context.Context, tx *binl
 	// Lost GTIDs must leave the position before it gains those of tx, because the server may use them again. A follower
 	// removes them itself, together with its own record of them.
 	if in.follower != nil {
-		if err := in.follower.beforeTransaction(read, in.Source, tx); err != nil {
+		if err := in.follower.beforeTransaction(read, in.TransactionReader, tx); err != nil {
 			return err
 		}
 	} else if tx.Lost != nil {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/poison"
 	"outbox-relay/internal/poll"
 	"outbox-relay/relay/hold"
 )
@@ -190,12 +191,12 @@ func (in *pollInput) nextBatch(read, enqueue context.Context) error {
 
 // recordFailure implements poisonHandler.onFailed. It keeps a row's first failure until the row's claim is settled.
 func (in *pollInput) recordFailure(position, reason, message string) {
-	if reason == reasonParked { // rows with the same message can be marked together
+	if reason == poison.ReasonParked { // rows with the same message can be marked together
 		message = reason
 	}
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	if name, _ := cutPosition(position); in.failures[name] == "" {
+	if name, _ := poison.CutPosition(position); in.failures[name] == "" {
 		in.failures[name] = message
 	}
 }

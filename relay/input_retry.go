@@ -7,6 +7,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/support/backoff"
 )
 
@@ -70,7 +71,7 @@ func loginFailed(err error) bool {
 func (r *sourceRetry) awaitLogin(ctx context.Context, err error) error {
 	r.failedLogins++
 	if r.failedLogins == 1 {
-		r.log.Warn(msgLoginFails, "err", Sentence(err))
+		r.log.Warn(msgLoginFails, "err", status.Sentence(err))
 	}
 
 	r.flush()

@@ -20,6 +20,7 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/snapshot"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
 )
@@ -228,13 +229,13 @@ func (b *snapshotBatch) Cursor(n int) *checkpoint.Snapshot {
 }
 
 // describe returns how far reading has come. stored is the acknowledged progress. Safe for concurrent use.
-func (in *snapshotInput) describe(stored *checkpoint.Snapshot) *SnapshotStatus {
+func (in *snapshotInput) describe(stored *checkpoint.Snapshot) *status.Snapshot {
 	s, ok := in.RowSource.(*snapshotSource)
 	if !ok {
-		return &SnapshotStatus{TablesLeft: len(stored.Tables), Rows: stored.Rows(), Remaining: -1, StartedAt: stored.Started}
+		return &status.Snapshot{TablesLeft: len(stored.Tables), Rows: stored.Rows(), Remaining: -1, StartedAt: stored.Started}
 	}
 	x := s.reader.Status()
-	return &SnapshotStatus{
+	return &status.Snapshot{
 		Table: x.Table, TablesLeft: x.Tables, Rows: x.Rows, Remaining: x.Remaining, Rate: x.Rate, StartedAt: x.Started,
 		Examined: x.Examined, ToExamine: x.ToExamine, SearchSeconds: x.SearchLeft.Seconds(),
 	}

@@ -12,25 +12,15 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/mysql/lease"
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/support/backoff"
+	"outbox-relay/internal/support/quote"
 	"outbox-relay/router"
 )
 
 // Only the instance that holds the leader lease may publish. The lease itself is in internal/mysql/lease. This file has
 // what a standby does while it waits. A takeover would skip rows if the standby did not have the leader's checkpoint,
 // or had no rule for one of the leader's tables, so the standby watches for both and reports them in its status.
-
-// Lease says whether this instance may act for the relay's name.
-type Lease interface {
-	// Run keeps the lease, or keeps trying to get it, until ctx ends. It returns early only with a permanent error, and
-	// only if the lease has never been held.
-	Run(ctx context.Context) error
-	// State returns the current state. It must be cheap, because it is called before every request to Kafka and every
-	// save.
-	State() lease.State
-	// Changed returns a channel that is closed at the next change of state.
-	Changed() <-chan struct{}
-}
 
 // firstSaveWait is how long a shared store may stay empty under another leader, as when a pair starts together.
 const firstSaveWait = 10 * time.Second
@@ -78,17 +68,17 @@ func (r *Relay) awaitFirstSave(ctx context.Context, peek func(context.Context) e
 }
 
 // describeStandby adds to the probe's result what else would keep a standby from publishing.
-func (r *Relay) describeStandby(st *Status, lease lease.State, list *problemCollector) {
+func (r *Relay) describeStandby(st *status.Status, lease lease.State, list *problemCollector) {
 	if peeked := r.opts.Wiring.Peeked; peeked != nil {
 		st.Checkpoint.LastSavedBy, st.Checkpoint.LastSavedAt = peeked()
 	}
 
 	found := r.health.check.obstacle()
-	if cause, reason := r.whyNoPosition(); reason != "" && lease.Other && found.Cause != CauseName {
+	if cause, reason := r.whyNoPosition(); reason != "" && lease.Other && found.Cause != status.CauseName {
 		if !found.Misconfigured { // otherwise the check has better steps, for example if it has found the checkpoint
 			lacking := problem.New(problem.StandbyUnfit, lacksCheckpoint, sharingSteps...).Completed(r.opts.withFlags)
 			found.Problem = &lacking
-			found.Misconfigured = cause == CauseCheckpoint
+			found.Misconfigured = cause == status.CauseCheckpoint
 		}
 		found.Cause, found.Reason = cause, reason
 	}
@@ -96,7 +86,7 @@ func (r *Relay) describeStandby(st *Status, lease lease.State, list *problemColl
 	st.Misconfigured = found.Misconfigured
 	if st.Reason == "" {
 		st.Cause, st.Reason = found.Cause, found.Reason
-		if found.Reason != "" && found.Cause != CauseStarting {
+		if found.Reason != "" && found.Cause != status.CauseStarting {
 			p := *cmp.Or(found.Problem, &problem.Problem{What: found.Reason})
 			p.Code, p.Reason = problem.StandbyUnfit, string(found.Cause)
 			list.addWithFlagsSet(p)
@@ -115,7 +105,7 @@ func (r *Relay) describeStandby(st *Status, lease lease.State, list *problemColl
 	if !st.PausedSince.IsZero() {
 		list.add(problem.Problem{
 			Code: problem.Paused, Reason: "standby", Since: st.PausedSince,
-			What:  "this standby was paused at " + formatUTC(st.PausedSince) + ", so it would publish nothing after a failover",
+			What:  "this standby was paused at " + quote.UTC(st.PausedSince) + ", so it would publish nothing after a failover",
 			Steps: problem.Steps{problem.Run(problem.Fix, "to end its pause, run on this host", "outbox-relay resume")},
 		})
 	}
@@ -138,7 +128,7 @@ var sharingSteps = problem.Steps{
 // lacksLeadersFile reports whether this instance stood by with a file store that has never had a checkpoint.
 func (r *Relay) lacksLeadersFile() bool {
 	cause, _ := r.whyNoPosition()
-	return cause == CauseCheckpoint && !r.opts.SharedStore
+	return cause == status.CauseCheckpoint && !r.opts.SharedStore
 }
 
 // hasCheckpoint reports whether a takeover now would have a position that skips no rows.
@@ -147,14 +137,14 @@ func (r *Relay) hasCheckpoint(ctx context.Context) bool {
 }
 
 // whyNoPosition returns why a standby has no position to take over from, or empty strings if it has one.
-func (r *Relay) whyNoPosition() (Cause, string) {
+func (r *Relay) whyNoPosition() (status.Cause, string) {
 	switch h := r.history; {
 	case r.opts.PeekCheckpoint == nil, h.sawCheckpoint.Load(), h.last.Load() != nil:
 		return "", ""
 	case h.stoodBy.Load():
-		return CauseCheckpoint, lacksCheckpoint + "; " + shareCheckpoint
+		return status.CauseCheckpoint, lacksCheckpoint + "; " + shareCheckpoint
 	}
-	return CauseStarting, "starting: looking for the active instance's checkpoint"
+	return status.CauseStarting, "starting: looking for the active instance's checkpoint"
 }
 
 // watchTables compares the checkpoint's tables with the rules while another instance is active, until ctx ends.

@@ -6,11 +6,12 @@ import (
 	"time"
 
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/status"
 )
 
 // Obstacle is why a standby would not publish after a takeover. The zero value means that it would.
 type Obstacle struct {
-	Cause  Cause
+	Cause  status.Cause
 	Reason string
 	// Misconfigured is false if the standby only waits for a server.
 	Misconfigured bool
@@ -40,7 +41,7 @@ func (c *takeoverCheck) obstacle() Obstacle {
 	case found != nil:
 		return *found
 	case c.opts.Check != nil:
-		return Obstacle{Cause: CauseStarting, Reason: errNotProbed.Error()}
+		return Obstacle{Cause: status.CauseStarting, Reason: errNotProbed.Error()}
 	}
 	return Obstacle{}
 }

@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/status"
+	"outbox-relay/internal/support/quote"
 )
 
 // An instance that is cut off from MySQL cannot see that the standby has taken over, so its session continues and its
@@ -29,7 +31,7 @@ func (r *Relay) outageBegan(noticed time.Time) time.Time {
 
 // describeExpiredLease completes the status of an instance that has a session, but not the lease. It must run after the
 // problems have been merged, because several of them may have reported the outage.
-func (r *Relay) describeExpiredLease(st *Status) {
+func (r *Relay) describeExpiredLease(st *status.Status) {
 	lease, ok := r.opts.Lease.(lapsingLease)
 	if !ok {
 		return
@@ -49,7 +51,7 @@ func (r *Relay) describeExpiredLease(st *Status) {
 		p.Since = r.outageBegan(p.Since)
 		if replaceable {
 			p.Effects = slices.Insert(slices.Clone(p.Effects), 0, "the leader lease of this instance expired at "+
-				formatUTC(ended)+", so if there is a standby, it may have taken over and be publishing every row")
+				quote.UTC(ended)+", so if there is a standby, it may have taken over and be publishing every row")
 			p.Steps = append(slices.Clip(p.Steps), problem.Step{
 				Kind: problem.Find, Text: "to see whether rows are being published, check the status of the standby",
 			})

@@ -12,7 +12,7 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/mysql/lease"
 	"outbox-relay/internal/problem"
-	"outbox-relay/relay"
+	"outbox-relay/internal/status"
 )
 
 // lapsed is a lease that was last renewed at a fixed time.
@@ -38,7 +38,7 @@ func TestAnInstanceWithoutItsLeaseSaysThatAStandbyMayHaveTakenOver(t *testing.T)
 				g.lease.set(func(s *lease.State) { s.Held, s.Err = false, errors.New("no response") })
 				after(time.Minute)
 				st := g.relay.Status()
-				if st.Role != relay.RoleActive || st.LeaseExpiredAt.IsZero() == shared || len(st.Problems) != 1 {
+				if st.Role != status.RoleActive || st.LeaseExpiredAt.IsZero() == shared || len(st.Problems) != 1 {
 					t.Fatalf("the status is %+v", st)
 				}
 				p := st.Problems[0]

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"outbox-relay/internal/mysql/lease"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/wiring"
 )
@@ -92,7 +93,7 @@ func (m *healthMonitor) run(ctx context.Context, yield func()) {
 			strikes = nil
 		}
 		if len(strikes) >= yieldAfter && !m.mayShareDenial(err, strikes[0]) && m.confirmYield(ctx, strikes[0]) {
-			r.log.Warn("cannot publish; yielding to a standby that can", "err", Sentence(err))
+			r.log.Warn("cannot publish; yielding to a standby that can", "err", status.Sentence(err))
 			m.recordProbe(ctx, err)
 			yield()
 			return
@@ -113,7 +114,7 @@ func (m *healthMonitor) testAsStandby(ctx context.Context, offer *offering, wait
 	// A standby with a checkpoint of its own would start elsewhere, and could skip rows.
 	cause, _ := r.whyNoPosition()
 	sameFile := waiting == waitingForStore && r.hasCheckpoint(ctx)
-	sameStore := r.opts.SharedStore && cause != CauseCheckpoint && !r.history.storeUnshared.Load()
+	sameStore := r.opts.SharedStore && cause != status.CauseCheckpoint && !r.history.storeUnshared.Load()
 
 	failedBefore := m.probeFailure() != nil
 	err := m.probe(ctx)
@@ -145,9 +146,9 @@ func (m *healthMonitor) testAsStandby(ctx context.Context, offer *offering, wait
 // paused instance is never blocked.
 func (m *healthMonitor) isBlocked() bool {
 	switch m.relay.Status().Cause {
-	case CauseSource, CauseKafka, CauseTopic, CauseStuck, CauseCheckpoint:
+	case status.CauseSource, status.CauseKafka, status.CauseTopic, status.CauseStuck, status.CauseCheckpoint:
 		return true
-	case CauseHalted:
+	case status.CauseHalted:
 		return m.relay.lacksLeadersFile() || m.check.obstacle().Misconfigured
 	}
 	return false
@@ -172,7 +173,7 @@ func (m *healthMonitor) reasonToYield(ctx context.Context, lease lease.State) er
 	if !m.isBlocked() || !m.isOffered(ctx) {
 		return nil
 	}
-	if m.relay.Status().Cause == CauseHalted && m.relay.lacksLeadersFile() {
+	if m.relay.Status().Cause == status.CauseHalted && m.relay.lacksLeadersFile() {
 		return errors.New("this instance does not have the checkpoint")
 	}
 

@@ -16,12 +16,12 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/internal/kafka/stall"
 	"outbox-relay/internal/mysql/lease"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/sink"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/wiring"
-	"outbox-relay/relay"
 )
 
 // peers is a lease that also scripts the standbys' offers and the probe.
@@ -70,7 +70,7 @@ func TestAStandbyOffersToTakeOverOnlyIfItCanPublishFromTheSameCheckpoint(t *test
 				}
 				p.broken.Store(true)
 				after(g.options.Heartbeat)
-				g.wantCause(relay.CauseKafka, "TLS handshake failed")
+				g.wantCause(status.CauseKafka, "TLS handshake failed")
 				if p.offering.Load() {
 					t.Error("a standby that cannot publish offers to take over")
 				}
@@ -149,7 +149,7 @@ func TestAStandbyThatLosesOneBrokerWithdrawsItsOfferAndStaysReadyForAnElection(t
 					t.Errorf("never reached: %t, ready: %t, offering: %t", neverReached, ready, p.offering.Load())
 				}
 				after(20 * time.Second)
-				g.wantCause(relay.CauseKafka, "k2 is unreachable")
+				g.wantCause(status.CauseKafka, "k2 is unreachable")
 
 				p.oneBrokerLost.Store(false)
 				after(g.options.Heartbeat)
@@ -240,20 +240,22 @@ func TestTheLeaseMovesPromptlyAndOnlyIfNothingHasChanged(t *testing.T) {
 }
 
 // stalledLedger has a record that no broker takes.
-type stalledLedger struct {
-	*ledger
-	stall.Sink
-}
+type stalledLedger struct{ *ledger }
 
-func (l stalledLedger) Isolator() stall.Sink { return l }
-func (stalledLedger) Stalls() []stall.Topic  { return []stall.Topic{{Name: "orders", Records: 1}} }
+func (stalledLedger) Isolator() sink.Isolator { return stalledOrders{} }
+
+type stalledOrders struct{ sink.Isolator }
+
+func (stalledOrders) Stalls() []sink.StalledTopic {
+	return []sink.StalledTopic{{Name: "orders", Records: 1}}
+}
 
 func TestARelayWithTheOnlyCopyOfRowsDoesNotYieldAndSaysSoAtAStop(t *testing.T) {
 	for purged, onlyCopy := range map[string]bool{":1-10": false, ":1-11": true} {
 		t.Run(purged, func(t *testing.T) {
 			scenario(t, func(t *testing.T, g *rig) {
 				p, l, open, log := withPeers(g), transactional(g), g.options.OpenSink, new(bytes.Buffer)
-				g.options.OpenSink = func(h relay.SinkHooks, r prometheus.Registerer) (relay.Sink, error) {
+				g.options.OpenSink = func(h sink.Hooks, r prometheus.Registerer) (sink.Sink, error) {
 					_, err := open(h, r)
 					return stalledLedger{ledger: l}, err
 				}
@@ -302,7 +304,7 @@ func TestStatusReportsWarningsReplicaDelayAndStoppedReplication(t *testing.T) {
 		after(10 * time.Second)
 		g.source.steps <- step{tx: &binlog.Transaction{CaughtUp: true}}
 		after(0)
-		g.wantCause(relay.CauseSource, "replication is stopped")
+		g.wantCause(status.CauseSource, "replication is stopped")
 		if lag := g.relay.Status().LagSeconds; lag != 10 {
 			t.Errorf("the lag is %v s, want 10", lag)
 		}

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"outbox-relay/checkpoint"
-	"outbox-relay/relay"
+	"outbox-relay/internal/status"
 )
 
 func TestATakeoverIsAFirstStartOnlyIfTheLeaderCannotHaveSaved(t *testing.T) {
@@ -14,13 +14,13 @@ func TestATakeoverIsAFirstStartOnlyIfTheLeaderCannotHaveSaved(t *testing.T) {
 		shared        bool
 		peek          error
 		wait          time.Duration
-		before, after relay.Cause
+		before, after status.Cause
 	}{
-		"own file":             {false, checkpoint.ErrNotFound, 0, relay.CauseCheckpoint, relay.CauseHalted},
-		"pair starts together": {true, checkpoint.ErrNotFound, time.Second, relay.CauseStarting, ""},
-		"store is down":        {true, context.DeadlineExceeded, time.Minute, relay.CauseStarting, ""},
-		"different stores":     {true, checkpoint.ErrNotFound, time.Minute, relay.CauseCheckpoint, relay.CauseHalted},
-		"deleted meanwhile":    {true, nil, 0, "", relay.CauseHalted},
+		"own file":             {false, checkpoint.ErrNotFound, 0, status.CauseCheckpoint, status.CauseHalted},
+		"pair starts together": {true, checkpoint.ErrNotFound, time.Second, status.CauseStarting, ""},
+		"store is down":        {true, context.DeadlineExceeded, time.Minute, status.CauseStarting, ""},
+		"different stores":     {true, checkpoint.ErrNotFound, time.Minute, status.CauseCheckpoint, status.CauseHalted},
+		"deleted meanwhile":    {true, nil, 0, "", status.CauseHalted},
 	} {
 		t.Run(name, func(t *testing.T) {
 			scenario(t, func(_ *testing.T, g *rig) {

@@ -10,7 +10,6 @@ import (
 	"outbox-relay/internal/mysql/lease"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 // The server gives the lock of a connection that ends to the next one at once. A holder that learned of it with its next ping would go on sending until
@@ -59,12 +58,12 @@ func TestAHolderWhoseConnectionEndsStopsAtOnce(t *testing.T) {
 }
 
 // runLease runs a lease until the end of the test, and returns when it is held or another one was seen holding it.
-func runLease(t *testing.T, address, name string) relay.Lease {
+func runLease(t *testing.T, address, name string) lease.Lease {
 	t.Helper()
 	return runLeaseOf(t, lease.Options{Name: name, Addresses: []string{address}})
 }
 
-func runLeaseOf(t *testing.T, o lease.Options) relay.Lease {
+func runLeaseOf(t *testing.T, o lease.Options) lease.Lease {
 	t.Helper()
 	o.Login = mysqlconn.Login{
 		User: "relay", Password: func(context.Context) (string, error) { return "relay", nil }, Program: "lease",
@@ -84,7 +83,7 @@ func runLeaseOf(t *testing.T, o lease.Options) relay.Lease {
 	return l
 }
 
-func waitLease(t *testing.T, l relay.Lease, ok func(lease.State) bool) lease.State {
+func waitLease(t *testing.T, l lease.Lease, ok func(lease.State) bool) lease.State {
 	t.Helper()
 	timeout := time.After(time.Minute) // for what hangs
 	for {

@@ -13,10 +13,14 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/cleanup/afterpublish"
+	"outbox-relay/internal/mysql/lease"
 	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/poison"
 	"outbox-relay/internal/poll"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/readback/auditing"
+	"outbox-relay/internal/sink"
 	"outbox-relay/internal/snapshot"
 	"outbox-relay/internal/table/rowdiff"
 	"outbox-relay/internal/table/rulehistory"
@@ -34,7 +38,7 @@ type Options struct {
 
 	// OpenStore opens the checkpoint store. checkpoint.ErrHeld means that another process has it.
 	OpenStore func() (checkpoint.Store, error)
-	Lease     Lease
+	Lease     lease.Lease
 	// FirstPosition returns where to start without a checkpoint. It blocks until the source responds. It is not called
 	// again once it has succeeded or a checkpoint was loaded.
 	FirstPosition func(ctx context.Context) (*gtid.Set, error)
@@ -49,10 +53,10 @@ type Options struct {
 	AddedTables func(ctx context.Context, added []string) (read []string, err error)
 	// OpenSnapshot opens the reader of existing rows; position is the checkpoint's. Snapshots need it or OpenRows.
 	OpenSnapshot func(progress *checkpoint.Snapshot, position *gtid.Set, beforeWait func()) (*snapshot.Reader, error)
-	OpenSource   func(start *gtid.Set, hooks SourceHooks, reg prometheus.Registerer) (Source, error)
-	OpenSink     func(hooks SinkHooks, reg prometheus.Registerer) (Sink, error)
+	OpenSource   func(start *gtid.Set, hooks binlog.Hooks, reg prometheus.Registerer) (binlog.TransactionReader, error)
+	OpenSink     func(hooks sink.Hooks, reg prometheus.Registerer) (sink.Sink, error)
 	// PoisonPolicy returns the policy of the rule with that index, or of router.NoRule. If nil, every poison row halts.
-	PoisonPolicy func(rule int) PoisonPolicy
+	PoisonPolicy func(rule int) poison.Policy
 	// Distance reports the binlog retention headroom of a place on server. If the reader has not tried any server,
 	// server has no address, and Distance must find the place's server itself. If nil, the headroom is not monitored.
 	Distance func(ctx context.Context, server mysqlconn.Login, at binlog.Place) (binlog.Kept, error)
@@ -99,7 +103,7 @@ type Options struct {
 	// then knows that this is not a first start.
 	Previous *Relay
 	// Encoder encodes the value of each routed record with its schema. It may be nil unless a rule has a subject.
-	Encoder Encoder
+	Encoder sink.Encoder
 	// Trace returns the router.Record.Trace of a routed row. micros is the row's commit time, or when it was selected.
 	// It runs on the goroutine that routes, and may be nil.
 	Trace func(row *binlog.Row, rec *router.Record, micros int64) []byte
@@ -133,7 +137,7 @@ type Options struct {
 	KafkaCluster func() string
 	// NewAuditor returns the audit of a session. state is Checkpoint.Audit. If it is nil, nothing is audited and
 	// checkpoints lose that field.
-	NewAuditor func(state json.RawMessage, hooks AuditHooks) Auditor
+	NewAuditor func(state json.RawMessage, hooks auditing.Hooks) auditing.Auditor
 	// Isolation lets other topics flow while some are stalled. If nil, all stop once the in-flight buffer is full.
 	Isolation *Isolation
 	// Purged returns the transactions that neither a server nor its archive has. It may leave out those of from. It may

@@ -1,6 +1,7 @@
 package relay
 
 import (
+	"outbox-relay/internal/poison"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/problem/rowlist"
 )
@@ -12,14 +13,14 @@ import (
 
 // recordDroppedRow adds a discarded row to the next checkpoint. The row is identified by its id, or by its primary key
 // if the table has no id column. If neither is known, the row is only counted.
-func (s *saver) recordDroppedRow(poison *Poison) {
+func (s *saver) recordDroppedRow(poison *poison.Poison) {
 	found := rowlist.Entry{Table: poison.Table, Reason: rowlist.Reason(poison.Reason), Rows: 1}
 	// loss.ID encodes a value in the format of --ids. rowName already has that format, with the names of all key columns
 	// in one string, which loss.SplitID turns into a list.
 	if poison.ID != "" {
-		found.ID = loss.ID(poison.idText())
-	} else if poison.rowName.Key != "" {
-		found.Key, found.ID = loss.SplitID(poison.rowName.Key), poison.rowName.ID
+		found.ID = loss.ID(poison.IDText())
+	} else if poison.RowName.Key != "" {
+		found.Key, found.ID = loss.SplitID(poison.RowName.Key), poison.RowName.ID
 	}
 
 	s.problems.RecordSkipped(found)

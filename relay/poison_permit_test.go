@@ -9,6 +9,7 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/permit"
+	"outbox-relay/internal/poison"
 	"outbox-relay/relay/hold"
 	"outbox-relay/router"
 )
@@ -18,7 +19,7 @@ func TestWhatAPermitDoesWithARow(t *testing.T) {
 	for name, c := range map[string]struct {
 		state  permit.State
 		topic  string // of the corrected row
-		policy PoisonAction
+		policy poison.Action
 		skip   string
 
 		want         permitResult
@@ -30,7 +31,7 @@ func TestWhatAPermitDoesWithARow(t *testing.T) {
 		},
 		"given up":               {state: permit.Gone, want: permitOmitsRow},
 		"a stored skip":          {state: permit.Corrected, topic: "orders", skip: server + "2#0"},
-		"the policy dead_letter": {state: permit.Gone, policy: DeadLetterPoison},
+		"the policy dead_letter": {state: permit.Gone, policy: poison.DeadLetter},
 	} {
 		id, _ := gtid.Parse(server + "2")
 		published, _ := gtid.ParseSet(server + "1")
@@ -40,11 +41,11 @@ func TestWhatAPermitDoesWithARow(t *testing.T) {
 			log: slog.New(slog.DiscardHandler), activity: new(activity),
 			held: hold.NewLedger(checkpoint.NewTracker(new(gtid.Set)), "", &checkpoint.Stalled{Through: published}),
 			poison: &poisonHandler{
-				opts:      &Options{PoisonPolicy: func(int) PoisonPolicy { return PoisonPolicy{Action: c.policy} }},
+				opts:      &Options{PoisonPolicy: func(int) poison.Policy { return poison.Policy{Action: c.policy} }},
 				skips:     newRowSkips([]checkpoint.Skip{{Position: c.skip}}),
 				onFailed:  func(_, _, _ string) { told += "the marker, " },
 				onSkipped: func(string) { told += "the audit" },
-				onDropped: func(*Poison) { told += "the list" },
+				onDropped: func(*poison.Poison) { told += "the list" },
 			},
 		}
 		current.row.Table = &event.Table{Schema: "app", Name: "o"}

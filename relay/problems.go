@@ -8,6 +8,7 @@ import (
 
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay/hold"
 )
@@ -86,7 +87,7 @@ func (c *problemCollector) setStallEffect(p problem.Problem) {
 // is one, and otherwise from the first reason that is not Latent (one that may still turn out to be brief). It also
 // adds the reasons as problems, ahead of those collected so far, so that they come first among problems of the same
 // code.
-func (c *problemCollector) setReadiness(st *Status, reasons []blocker) {
+func (c *problemCollector) setReadiness(st *status.Status, reasons []blocker) {
 	st.Cause, st.Reason = firstReason(c.opts, st, reasons)
 
 	others := c.problems
@@ -103,21 +104,21 @@ var stdoutOnlyProblem = problem.New(problem.StdoutOnly,
 	"this run only prints records: nothing reaches Kafka, and no relay that publishes can use the same http.address")
 
 // finish adds the remaining problems, and sets st.Problems. The rest of st must be complete.
-func (c *problemCollector) finish(st *Status) {
+func (c *problemCollector) finish(st *status.Status) {
 	if c.opts.SinkType == "stdout" {
 		c.add(stdoutOnlyProblem)
 	}
 
 	// Check this before reading the dead letters' problems. If the count finished between the two calls, the opposite
 	// order would present an incomplete list as complete. A standby never lists dead letters.
-	activeOrStarting := st.Role == RoleActive || st.Cause == CauseStarting
+	activeOrStarting := st.Role == status.RoleActive || st.Cause == status.CauseStarting
 	if backlog := c.opts.Wiring.DeadLetters; backlog != nil && activeOrStarting {
 		c.measurements.note(backlog.Measurement(), problem.DeadLetters)
 	}
-	if c.opts.DeadLetters != nil && st.Role == RoleActive {
+	if c.opts.DeadLetters != nil && st.Role == status.RoleActive {
 		c.add(c.opts.DeadLetters.Problems()...)
 	}
-	if c.opts.PendingRows != nil && st.Role == RoleActive {
+	if c.opts.PendingRows != nil && st.Role == status.RoleActive {
 		// Until the relay has caught up, it is normal that rows are pending.
 		caughtUp := st.Ready && st.Snapshot == nil && st.LagSeconds < time.Minute.Seconds()
 		if measurement := c.opts.Wiring.PendingRowsMeasurement; measurement != nil { // first, as for the dead letters
@@ -152,15 +153,15 @@ func (c *problemCollector) finish(st *Status) {
 
 	// If the problems include rows that are not in Kafka, qualify rewrites the audit's summary to say so.
 	if st.Audit != nil {
-		st.Audit.qualify(st.Problems)
+		st.Audit.Qualify(st.Problems)
 	}
 }
 
 // addWaitingRows adds to the problem of each stalled topic the number of waiting rows. If the topic can be skipped, it
 // also adds the steps that resolve the stall without making the topic work.
-func (c *problemCollector) addWaitingRows(st *Status) {
+func (c *problemCollector) addWaitingRows(st *status.Status) {
 	stall := st.Stall
-	topics := make(map[string]StalledTopic, len(stall.Topics))
+	topics := make(map[string]status.StalledTopic, len(stall.Topics))
 	for _, t := range stall.Topics {
 		topics[t.Topic] = t
 	}
@@ -205,7 +206,7 @@ func (c *problemCollector) addWaitingRows(st *Status) {
 // addStallEffects adds to each problem in list the number of rows that wait because of it, over all of its topics. The
 // facts that concern the stall as a whole, such as the room in the spool, are added only to the first problem that
 // keeps rows waiting.
-func (c *problemCollector) addStallEffects(stall *StallStatus, list []problem.Problem) {
+func (c *problemCollector) addStallEffects(stall *status.Stall, list []problem.Problem) {
 	for i := range list {
 		p := &list[i]
 		// RowsWait is true if the problem's rows are only delayed, as in a stall or an outage, and need no repair.

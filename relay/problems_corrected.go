@@ -5,9 +5,10 @@ import (
 	"slices"
 
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/permit"
+	"outbox-relay/internal/poison"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/problem/rowlist"
+	"outbox-relay/internal/status"
 )
 
 // The relay publishes only INSERTs. If an application inserts a placeholder and fills it in with a later UPDATE,
@@ -21,7 +22,7 @@ import (
 
 // withoutCorrectedRows returns a copy of c whose Filled omits the rows that another problem already reports. The copy
 // is only for display. st.Halt and st.Stall must already be set.
-func (o *Options) withoutCorrectedRows(c *checkpoint.Checkpoint, st *Status) *checkpoint.Checkpoint {
+func (o *Options) withoutCorrectedRows(c *checkpoint.Checkpoint, st *status.Status) *checkpoint.Checkpoint {
 	shown := *c
 	shown.Filled = nil
 	for _, n := range c.Filled {
@@ -34,7 +35,7 @@ func (o *Options) withoutCorrectedRows(c *checkpoint.Checkpoint, st *Status) *ch
 
 		// Kafka rejects an oversized row only after the pump has read further. The pump may even have read the operator's
 		// UPDATE that shrank many such rows, while the halt reports only one of them.
-		if st.haltsAtLargeRowOf(n.Table) {
+		if haltsAtLargeRowOf(st, n.Table) {
 			continue
 		}
 
@@ -48,14 +49,14 @@ func (o *Options) withoutCorrectedRows(c *checkpoint.Checkpoint, st *Status) *ch
 }
 
 // haltsAtLargeRowOf reports whether the relay is halted at a row of the table that is too large for its topic.
-func (st *Status) haltsAtLargeRowOf(table string) bool {
-	return st.Halt != nil && st.Halt.PoisonReason == string(permit.TooLarge) && st.Halt.Table == table
+func haltsAtLargeRowOf(st *status.Status, table string) bool {
+	return st.Halt != nil && st.Halt.PoisonReason == string(poison.TooLarge) && st.Halt.Table == table
 }
 
 // topicRowsAlreadyListed reports whether another problem covers all of a table's rows for a topic. That is the case if
 // Kafka has never acknowledged a record for the topic, and its rows are either waiting or were skipped with the topic.
 // The check needs no row ids, so it works even if there are more rows than a row list can store.
-func (o *Options) topicRowsAlreadyListed(topic, table string, c *checkpoint.Checkpoint, st *Status) bool {
+func (o *Options) topicRowsAlreadyListed(topic, table string, c *checkpoint.Checkpoint, st *status.Status) bool {
 	// Ask the publisher, because c.TopicIDs learns of a topic's first record or its retirement only with the next save.
 	if topics := o.Wiring.Topics; topics == nil || !topics.Unwritten(topic) {
 		return false
@@ -63,18 +64,18 @@ func (o *Options) topicRowsAlreadyListed(topic, table string, c *checkpoint.Chec
 
 	// The rows are still waiting for the topic, or a skip of a topic has discarded them or made dead letters of them. For
 	// the last two, only the reason is checked, and not which topic was skipped.
-	if st.Stall != nil && slices.ContainsFunc(st.Stall.Topics, func(t StalledTopic) bool { return t.Topic == topic }) {
+	if st.Stall != nil && slices.ContainsFunc(st.Stall.Topics, func(t status.StalledTopic) bool { return t.Topic == topic }) {
 		return true
 	}
-	if n := c.Skipped.Of(table); n != nil && slices.Contains(n.Reasons, reasonTopicSkipped) {
+	if n := c.Skipped.Of(table); n != nil && slices.Contains(n.Reasons, poison.ReasonTopicSkipped) {
 		return true
 	}
-	return o.Wiring.DeadLetters != nil && slices.Contains(o.Wiring.DeadLetters.Reasons(), reasonTopicSkipped)
+	return o.Wiring.DeadLetters != nil && slices.Contains(o.Wiring.DeadLetters.Reasons(), poison.ReasonTopicSkipped)
 }
 
 // rowAlreadyListed reports whether the row with that id, from the row list n, is the halted row, is listed as skipped,
 // or has a pending dead letter.
-func (o *Options) rowAlreadyListed(n *rowlist.TableRows, id string, c *checkpoint.Checkpoint, st *Status) bool {
+func (o *Options) rowAlreadyListed(n *rowlist.TableRows, id string, c *checkpoint.Checkpoint, st *status.Status) bool {
 	// n identifies its rows by a primary key other than the id column. The other problems use the id column, which need
 	// not be unique in such a table, so the two cannot be compared.
 	if n.Key != nil {

@@ -6,7 +6,9 @@ import (
 
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/kafka/conn"
+	"outbox-relay/internal/poison"
 	"outbox-relay/internal/problem/rowlist"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/wiring"
 )
 
@@ -23,7 +25,9 @@ func (l namedLetters) MayWait(_, id string) bool { return l.ids == nil || slices
 
 func TestOnlyCorrectionsAreLeftToOtherProblems(t *testing.T) {
 	t.Parallel()
-	stalled := func(topic string) Status { return Status{Stall: &StallStatus{Topics: []StalledTopic{{Topic: topic}}}} }
+	stalled := func(topic string) status.Status {
+		return status.Status{Stall: &status.Stall{Topics: []status.StalledTopic{{Topic: topic}}}}
+	}
 	skipped := func(reason rowlist.Reason, id string) rowlist.List {
 		return rowlist.List{{Table: "t", Reasons: []rowlist.Reason{reason}, IDs: map[string]int64{id: 1}, Unlisted: 9000}}
 	}
@@ -31,7 +35,7 @@ func TestOnlyCorrectionsAreLeftToOtherProblems(t *testing.T) {
 
 	for name, c := range map[string]struct {
 		topics  []string
-		status  Status
+		status  status.Status
 		skipped rowlist.List
 		letters wiring.DeadLetters
 		want    int64
@@ -41,11 +45,11 @@ func TestOnlyCorrectionsAreLeftToOtherProblems(t *testing.T) {
 		"another stall":             {topics: typo, status: stalled("other"), want: 5000},
 		"a written topic stalls":    {topics: written, status: stalled("order"), want: 5000},
 		"unknown topics":            {status: stalled("oder"), want: 5000},
-		"a skipped topic":           {topics: typo, skipped: skipped(reasonTopicSkipped, "9")},
-		"an edit beside it":         {topics: both, skipped: skipped(reasonTopicSkipped, "9"), want: 5000},
-		"a topic's dead letters":    {topics: typo, letters: namedLetters{reason: reasonTopicSkipped}},
-		"a halt":                    {status: Status{Halt: &HaltStatus{Table: "t", ID: "1"}}, want: 4999},
-		"another table's halt":      {status: Status{Halt: &HaltStatus{Table: "u", ID: "1"}}, want: 5000},
+		"a skipped topic":           {topics: typo, skipped: skipped(poison.ReasonTopicSkipped, "9")},
+		"an edit beside it":         {topics: both, skipped: skipped(poison.ReasonTopicSkipped, "9"), want: 5000},
+		"a topic's dead letters":    {topics: typo, letters: namedLetters{reason: poison.ReasonTopicSkipped}},
+		"a halt":                    {status: status.Status{Halt: &status.Halt{Table: "t", ID: "1"}}, want: 4999},
+		"another table's halt":      {status: status.Status{Halt: &status.Halt{Table: "u", ID: "1"}}, want: 5000},
 		"a skipped row":             {skipped: skipped("too_large", "1"), want: 4999},
 		"a dead letter":             {letters: namedLetters{ids: []string{"1"}}, want: 4999},
 		"dead letters without name": {topics: typo, letters: namedLetters{reason: "too_large"}, want: 5000},
@@ -88,7 +92,7 @@ func TestACorrectionIsRecognizedBeforeTheWrittenTopicsAreSaved(t *testing.T) {
 		o := Options{Wiring: wiring.Relay{Topics: &written}}
 		filled := rowlist.List{{Table: "t", IDs: map[string]int64{"1": 1}, Topics: []string{"order"}}}
 		last := &checkpoint.Checkpoint{TopicIDs: saved.State(), Filled: filled}
-		st := Status{Stall: &StallStatus{Topics: []StalledTopic{{Topic: "order"}}}}
+		st := status.Status{Stall: &status.Stall{Topics: []status.StalledTopic{{Topic: "order"}}}}
 
 		if shown := len(o.withoutCorrectedRows(last, &st).Filled) > 0; shown != c.shown {
 			t.Errorf("%s: the updated row is shown: %t, want %t", name, shown, c.shown)

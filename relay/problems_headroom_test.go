@@ -15,7 +15,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/problem"
-	"outbox-relay/relay"
+	"outbox-relay/internal/status"
 )
 
 // keeps is a server that keeps what the test says.
@@ -159,7 +159,7 @@ func TestALackingPrivilegeForTheDistanceIsToldOnce(t *testing.T) {
 		if n != 1 || !strings.Contains(log.String(), "run GRANT") {
 			t.Errorf("told %d times:\n%s", n, log)
 		}
-		if s := g.relay.Status(); s.Role != relay.RoleActive {
+		if s := g.relay.Status(); s.Role != status.RoleActive {
 			t.Errorf("it is %s", s.Role)
 		}
 		g.mustStop()

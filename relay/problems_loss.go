@@ -12,9 +12,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
-	"outbox-relay/internal/status/stored"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/quote"
 )
@@ -31,44 +30,6 @@ import (
 // a new id, and a dismissal cannot remove rows that the operator has not seen. The methods of loss.List return new
 // lists and never modify their receiver, so lists can be shared, and can be read without a lock. List.Add(l, now) uses
 // now if l has no To, and merges l with a loss that has the same reason and is close in time.
-
-// PossibleLoss is a possible loss as /status shows it, with the commands that resolve it. It stays until it is
-// dismissed.
-type PossibleLoss struct {
-	loss.Loss
-
-	Message string `json:"message"`         // what happened, and which rows may be missing
-	Verify  string `json:"verify_command"`  // looks for the rows in Kafka
-	Dismiss string `json:"dismiss_command"` // removes this possible loss
-	// Repeat is the command that publishes the last hour of rows again after a change of the Kafka cluster, in case the
-	// mirror between the clusters lagged. It is empty for other losses.
-	Repeat string `json:"rewind_command,omitempty"`
-	// Repair is the command that publishes the rows. It is set only if the audit has found them missing.
-	Repair string `json:"repair_command,omitempty"`
-}
-
-// Problem returns the loss as an entry for Status.Problems.
-func (p PossibleLoss) Problem() problem.Problem {
-	found := stored.OfLoss(p.Loss, stored.Commands{
-		Rewind: p.Repeat, Find: p.Verify, Publish: p.Repair, Dismiss: p.Dismiss,
-	})
-	found.What = p.Message
-	return found
-}
-
-// DescribeLoss returns l with its message and its commands. complete, if not nil, adds flags such as --config to each
-// command.
-func DescribeLoss(l loss.Loss, complete func(string) string) PossibleLoss {
-	c := stored.LossCommands(l)
-	if complete != nil {
-		c = c.Completed(complete)
-	}
-
-	return PossibleLoss{
-		Loss: l, Message: quote.Terminal(l.String()),
-		Verify: c.Find, Repeat: c.Rewind, Repair: c.Publish, Dismiss: c.Dismiss,
-	}
-}
 
 // lossState has the possible losses of one relay. It outlives sessions, and is safe for concurrent use.
 //
@@ -201,28 +162,15 @@ func (r *Relay) logLoss(l loss.Loss) {
 // describeLosses adds the possible losses to st and to found. A loss that another loss explains gets no problem of its
 // own. For example, rows that the audit found missing after a truncation are shown as an effect of the truncation. Only
 // the audit's losses can be explained, and they explain no others, so no loss can hide itself or its own cause.
-func (r *Relay) describeLosses(st *Status, found *problemCollector) {
+func (r *Relay) describeLosses(st *status.Status, found *problemCollector) {
 	open, _ := r.history.losses.openAndStored()
 	for _, l := range open {
-		p := DescribeLoss(l, r.opts.CompleteAdvice)
+		p := status.DescribeLoss(l, r.opts.CompleteAdvice)
 		st.PossibleLosses = append(st.PossibleLosses, p)
 		if !slices.ContainsFunc(open, func(cause loss.Loss) bool { return cause.Explains(l) }) {
-			found.addWithFlagsSet(p.problemWithEffects(open)) // DescribeLoss has completed the commands
+			found.addWithFlagsSet(p.ProblemWithEffects(open)) // DescribeLoss has completed the commands
 		}
 	}
-}
-
-// problemWithEffects returns p.Problem(), with each of the open losses that p explains added as an effect.
-func (p PossibleLoss) problemWithEffects(open loss.List) problem.Problem {
-	found := p.Problem()
-	for _, l := range open {
-		if p.Explains(l) {
-			found.Effects = append(found.Effects, quote.Terminal(l.Detail))
-			found.Includes = []problem.Code{problem.PossibleLoss}
-			found.Rows.Count += stored.OfLoss(l, stored.Commands{}).Rows.Count
-		}
-	}
-	return found
 }
 
 // Dismiss removes the possible loss or other problem with that id, and returns a message for the operator. For a

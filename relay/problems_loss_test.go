@@ -15,10 +15,11 @@ import (
 	"outbox-relay/internal/mysql/lease"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
-	"outbox-relay/relay"
+	"outbox-relay/internal/readback/auditing"
+	"outbox-relay/internal/status"
 )
 
-func (g *rig) wantLosses(want ...loss.Reason) []relay.PossibleLoss {
+func (g *rig) wantLosses(want ...loss.Reason) []status.PossibleLoss {
 	g.t.Helper()
 	st, stored := g.relay.Status(), g.place.checkpoint().Losses
 	if len(st.PossibleLosses) != len(want) || len(st.Warnings) != len(want) || len(stored) != len(want) {
@@ -93,7 +94,7 @@ func TestADismissalWhileTheRelayStarts(t *testing.T) {
 				g.place.fail = &checkpoint.Error{Err: errors.New("connection refused"), Passing: true}
 				g.start()
 				defer g.mustStop()
-				g.wantRole(relay.RoleStandby)
+				g.wantRole(status.RoleStandby)
 				id := g.wantLosses(loss.KafkaTruncated)[0].ID
 
 				time.AfterFunc(interval, func() {
@@ -126,7 +127,7 @@ type laggingAuditor struct {
 	through time.Time
 }
 
-func (a laggingAuditor) Status() relay.AuditStatus { return relay.AuditStatus{Through: a.through} }
+func (a laggingAuditor) Status() status.Audit { return status.Audit{Through: a.through} }
 
 func TestALossOfBinlogsCoversTheRowsThatTheAuditHadNotReadBack(t *testing.T) {
 	audited, read := time.Unix(800, 0), time.Unix(900, 0)
@@ -136,7 +137,7 @@ func TestALossOfBinlogsCoversTheRowsThatTheAuditHadNotReadBack(t *testing.T) {
 		for _, byPolicy := range []bool{false, true} {
 			synctest.Test(t, func(t *testing.T) {
 				g := newRig(t)
-				g.options.NewAuditor = func(json.RawMessage, relay.AuditHooks) relay.Auditor {
+				g.options.NewAuditor = func(json.RawMessage, auditing.Hooks) auditing.Auditor {
 					return laggingAuditor{through: audited}
 				}
 				g.start()
@@ -162,7 +163,7 @@ func TestALossOfBinlogsCoversTheRowsThatTheAuditHadNotReadBack(t *testing.T) {
 func TestAHaltShowsTheUnauditedRowsAndLeavesTheSourcesErrorAlone(t *testing.T) {
 	scenario(t, func(t *testing.T, g *rig) {
 		audited, read := time.Unix(800, 0), time.Unix(900, 0)
-		g.options.NewAuditor = func(json.RawMessage, relay.AuditHooks) relay.Auditor {
+		g.options.NewAuditor = func(json.RawMessage, auditing.Hooks) auditing.Auditor {
 			return laggingAuditor{through: audited}
 		}
 		g.start()
@@ -207,7 +208,7 @@ func TestTheWarningOfALossPublishesItsRowsAndAGuessIsNoWarning(t *testing.T) {
 	t.Parallel()
 	warnings := problem.Warnings([]problem.Problem{
 		{Code: problem.TopicStalled, What: "stalled", Blocks: true}, {Code: problem.RowsFilled, What: "a guess"},
-		relay.DescribeLoss(loss.Loss{ID: "1", Reason: loss.Purged}, nil).Problem(),
+		status.DescribeLoss(loss.Loss{ID: "1", Reason: loss.Purged}, nil).Problem(),
 	})
 	if len(warnings) != 1 || !strings.Contains(warnings[0], "--repair") {
 		t.Errorf("the warnings are %q", warnings)

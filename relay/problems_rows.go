@@ -14,6 +14,7 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/rowlist"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/status/stored"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/table/rowid"
@@ -27,31 +28,6 @@ import (
 // The relay publishes only INSERTs, so consumers never get values that an application writes with an UPDATE.
 // updatedRowRecorder lists such rows. duplicateWatch detects INSERTs that repeat earlier events or ids: a dump that is
 // loaded into the table, or ids that MySQL 5.7 assigns again after a restart.
-
-// UpdatedRows is a warning in /status about the rows of one table whose event was written with an UPDATE. The warning
-// stays until the rows are published or the operator dismisses it. ID is the id of the problem, and not of a row. Rows
-// counts all rows of the row list, which stores the ids of only its first rows.
-type UpdatedRows struct {
-	ID       string    `json:"id"`
-	Table    string    `json:"table"`
-	Rows     int64     `json:"rows"`
-	FirstIDs []string  `json:"first_ids,omitempty"`
-	Since    time.Time `json:"since"`
-	Message  string    `json:"message"`
-	Publish  string    `json:"publish_command,omitempty"` // publishes the rows whose ids are stored
-	Verify   string    `json:"verify_command,omitempty"`  // finds the rows whose ids are not stored
-	Dismiss  string    `json:"dismiss_command"`
-}
-
-// DescribeUpdated returns the warning for a row list. complete adds flags such as --config to each command.
-func DescribeUpdated(list *rowlist.TableRows, complete func(string) string) UpdatedRows {
-	c := stored.UpdatedCommands(list).Completed(complete)
-	return UpdatedRows{
-		ID: list.ID(), Table: list.Table, Rows: list.Count(), FirstIDs: list.FirstIDs(), Since: list.Since,
-		Message: list.Message(),
-		Publish: c.Publish, Verify: c.Find, Dismiss: c.Dismiss,
-	}
-}
 
 // updatedRowRecorder adds a session's updated rows to the checkpoint's row lists, and counts and logs them. The package
 // rowdiff finds those rows. Both methods run on the pump's goroutine.
@@ -134,7 +110,7 @@ func (u *updatedRowRecorder) adviseIfUpdated(err error, row *binlog.Row) {
 	}
 }
 
-func (st *Status) countUpdated() (rows int64) {
+func countUpdated(st *status.Status) (rows int64) {
 	for _, u := range st.UpdatedRows {
 		rows += u.Rows
 	}

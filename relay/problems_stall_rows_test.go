@@ -6,8 +6,9 @@ import (
 	"strings"
 	"testing"
 
-	"outbox-relay/internal/kafka/stall"
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/sink"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/wiring"
 	"outbox-relay/relay/hold"
 )
@@ -21,15 +22,15 @@ type writtenNames struct {
 func (w writtenNames) Names() []string { return w.names }
 
 // stallProblemOf returns the listed problem of a stalled topic. written are the topics that the relay has written to.
-func stallProblemOf(topic stall.Topic, written ...string) problem.Problem {
+func stallProblemOf(topic sink.StalledTopic, written ...string) problem.Problem {
 	o := &Options{CompleteAdvice: problem.Flags{Config: " --config c.yaml"}.Complete}
 	o.Wiring.Topics = writtenNames{names: written}
-	found := &problemCollector{opts: o, waitingTopics: map[string]hold.TopicReport{topic.Name: {Topic: topic}}}
+	found := &problemCollector{opts: o, waitingTopics: map[string]hold.TopicReport{topic.Name: {StalledTopic: topic}}}
 	p := problem.New(problem.TopicStalled, "it does not exist", problem.Do("create it"))
 	p.Topic = topic.Name
 	found.add(p)
 
-	st := &Status{Stall: &StallStatus{Topics: []StalledTopic{{Topic: topic.Name, Rows: 3, SkipCommand: "skip"}}}}
+	st := &status.Status{Stall: &status.Stall{Topics: []status.StalledTopic{{Topic: topic.Name, Rows: 3, SkipCommand: "skip"}}}}
 	found.finish(st)
 	return st.Problems[0]
 }
@@ -37,7 +38,7 @@ func stallProblemOf(topic stall.Topic, written ...string) problem.Problem {
 func TestAStallNamesItsOldestRow(t *testing.T) {
 	t.Parallel()
 	const table, flags = "shop.outbox", " --table shop.outbox --config c.yaml"
-	unnamed := stallProblemOf(stall.Topic{Name: "oder"})
+	unnamed := stallProblemOf(sink.StalledTopic{Name: "oder"})
 	if unnamed.Rows.Table != "" || strings.Contains(fmt.Sprint(unnamed.Effects), "table") {
 		t.Errorf("an unknown row is described as %+v", unnamed)
 	}
@@ -50,7 +51,7 @@ func TestAStallNamesItsOldestRow(t *testing.T) {
 		"\x00\x01":                 {"0001", " 0001" + flags},
 		strings.Repeat("\xff", 16): {"ffffffff-ffff-ffff-ffff-ffffffffffff", " ffffffff-ffff-ffff-ffff-ffffffffffff" + flags},
 	} {
-		p := stallProblemOf(stall.Topic{Name: "oder", OldestRow: stall.Row{Table: table, ID: id}})
+		p := stallProblemOf(sink.StalledTopic{Name: "oder", OldestRow: sink.Row{Table: table, ID: id}})
 		if p.ID != unnamed.ID || p.Rows.Table != table || strings.Join(p.Rows.FirstIDs, "") != want.id ||
 			!strings.Contains(fmt.Sprint(p.Effects), table) {
 			t.Errorf("id %q: got %+v", id, p)
@@ -71,17 +72,17 @@ func TestAStallMentionsASimilarTopic(t *testing.T) {
 	t.Parallel()
 	written := []string{"shop.refund", "shop.orders", "shop.order", "orders.v1"}
 	for name, c := range map[string]struct {
-		topic stall.Topic
+		topic sink.StalledTopic
 		want  string
 	}{
-		"a letter is missing":       {stall.Topic{Name: "shop.oder", Denied: true}, "shop.order"},
-		"two letters are swapped":   {stall.Topic{Name: "shop.rfeund", Denied: true}, "shop.refund"},
-		"the case differs":          {stall.Topic{Name: "shop.REFUND", Denied: true}, "shop.refund"},
-		"a new version":             {stall.Topic{Name: "orders.v2", Denied: true}, "orders.v1"},
-		"nothing is similar":        {stall.Topic{Name: "shop.payment", Denied: true}, ""},
-		"a broker is the cause":     {stall.Topic{Name: "shop.oder"}, ""},
-		"the topic has had records": {stall.Topic{Name: "shop.oder", Denied: true, Accepted: true}, ""},
-		"an earlier session wrote":  {stall.Topic{Name: "shop.orders", Denied: true}, ""},
+		"a letter is missing":       {sink.StalledTopic{Name: "shop.oder", Denied: true}, "shop.order"},
+		"two letters are swapped":   {sink.StalledTopic{Name: "shop.rfeund", Denied: true}, "shop.refund"},
+		"the case differs":          {sink.StalledTopic{Name: "shop.REFUND", Denied: true}, "shop.refund"},
+		"a new version":             {sink.StalledTopic{Name: "orders.v2", Denied: true}, "orders.v1"},
+		"nothing is similar":        {sink.StalledTopic{Name: "shop.payment", Denied: true}, ""},
+		"a broker is the cause":     {sink.StalledTopic{Name: "shop.oder"}, ""},
+		"the topic has had records": {sink.StalledTopic{Name: "shop.oder", Denied: true, Accepted: true}, ""},
+		"an earlier session wrote":  {sink.StalledTopic{Name: "shop.orders", Denied: true}, ""},
 	} {
 		p := stallProblemOf(c.topic, written...)
 		_, got, _ := strings.Cut(p.Effects[len(p.Effects)-1], "similar name, ")

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/status/stored"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/quote"
@@ -36,7 +37,7 @@ func (l *loader) checkBehindKafka(ctx context.Context, c *checkpoint.Checkpoint,
 //
 // It must be called after describeAudit. The audit never advances past the stored checkpoint, so in this order the
 // status includes the stored problems of all rows that it shows as audited.
-func (r *Relay) describeStoredProblems(st *Status, found *problemCollector) {
+func (r *Relay) describeStoredProblems(st *status.Status, found *problemCollector) {
 	c := r.history.last.Load()
 	if c == nil {
 		return
@@ -47,7 +48,7 @@ func (r *Relay) describeStoredProblems(st *Status, found *problemCollector) {
 	// withoutCorrectedRows hides the updated rows that a halt, a stall, a skip or a dead letter already reports.
 	found.add(stored.SessionProblems(r.opts.withoutCorrectedRows(c, st))...)
 	for _, n := range c.Updated {
-		st.UpdatedRows = append(st.UpdatedRows, DescribeUpdated(&n, r.opts.withFlags))
+		st.UpdatedRows = append(st.UpdatedRows, status.DescribeUpdated(&n, r.opts.withFlags))
 	}
 }
 

@@ -10,8 +10,10 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/kafka/admin"
-	"outbox-relay/internal/kafka/stall"
+	"outbox-relay/internal/poison"
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/sink"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/support/spool"
 	"outbox-relay/relay/hold"
 )
@@ -19,11 +21,11 @@ import (
 func TestNoStepRestartsARelayThatHasTheOnlyCopy(t *testing.T) {
 	t.Parallel()
 	for _, onlyCopy := range []error{nil, errWaitingRowsPurged} {
-		st := &Status{Stall: &StallStatus{}}
+		st := &status.Status{Stall: &status.Stall{}}
 		found := &problemCollector{opts: &Options{}, purgedRowsErr: onlyCopy}
 		found.add(problem.New(problem.TopicStalled, "topic late does not exist", problem.Do("create it")))
 		found.setStallEffect(spoolProblem(spool.ErrFull).After("all topics will soon wait, because "))
-		found.addWithFlagsSet((&HaltError{Poison: &Poison{Reason: "too_large"}, command: "skip"}).problem(time.Now()))
+		found.addWithFlagsSet((&HaltError{Poison: &poison.Poison{Reason: "too_large"}, command: "skip"}).problem(time.Now()))
 		found.finish(st)
 		all := fmt.Sprint(st.Warnings, problem.Lines(st.Problems))
 		want := 3 // in the warning, the stall and the halt
@@ -39,9 +41,9 @@ func TestNoStepRestartsARelayThatHasTheOnlyCopy(t *testing.T) {
 func TestAFullDiskIsNotBlamedOnAKafkaOutage(t *testing.T) {
 	t.Parallel()
 	for transient, want := range map[bool]int{true: 1, false: 2} {
-		o, st := &Options{SaveInterval: time.Second, Heartbeat: time.Second}, &Status{}
+		o, st := &Options{SaveInterval: time.Second, Heartbeat: time.Second}, &status.Status{}
 		e := observations{
-			src: binlog.Status{Connected: true}, sink: SinkStats{LastAnswer: time.Now().Add(-time.Minute)},
+			src: binlog.Status{Connected: true}, sink: sink.Stats{LastAnswer: time.Now().Add(-time.Minute)},
 			store: &checkpoint.Error{Err: errors.New("no save"), Passing: transient},
 		}
 		found := &problemCollector{opts: o}
@@ -55,7 +57,7 @@ func TestAFullDiskIsNotBlamedOnAKafkaOutage(t *testing.T) {
 func TestOnlyASkipThatMayAbandonRowsGivesUp(t *testing.T) {
 	t.Parallel()
 	for want, h := range map[problem.Kind]*HaltError{
-		problem.GiveUp: {Poison: &Poison{Position: "a:1#0"}},
+		problem.GiveUp: {Poison: &poison.Poison{Position: "a:1#0"}},
 		problem.Fix:    {Source: &lostCheckpoint{last: &checkpoint.Checkpoint{}}},
 	} {
 		if got := h.skipStep().Kind; got != want {
@@ -67,13 +69,13 @@ func TestOnlyASkipThatMayAbandonRowsGivesUp(t *testing.T) {
 func TestThreeDeniedTopicsAreOneProblemWithOneCount(t *testing.T) {
 	t.Parallel()
 	for _, acceptedBefore := range []bool{true, false} {
-		st := &Status{Stall: &StallStatus{OthersFlow: true, HeadroomSeconds: new(719.9 * 3600)}}
+		st := &status.Status{Stall: &status.Stall{OthersFlow: true, HeadroomSeconds: new(719.9 * 3600)}}
 		found := &problemCollector{opts: &Options{}, waitingTopics: map[string]hold.TopicReport{
-			"a": {Topic: stall.Topic{OldestRow: stall.Row{Table: "shop.outbox", ID: "7"}}},
+			"a": {StalledTopic: sink.StalledTopic{OldestRow: sink.Row{Table: "shop.outbox", ID: "7"}}},
 		}}
 		for i, topic := range []string{"a", "b", "c"} {
 			st.Stall.Topics = append(st.Stall.Topics,
-				StalledTopic{Topic: topic, Rows: 50 + i, OldestSeconds: float64(30 + i), SkipCommand: "skip"})
+				status.StalledTopic{Topic: topic, Rows: 50 + i, OldestSeconds: float64(30 + i), SkipCommand: "skip"})
 			p := problem.New(problem.TopicStalled, "denied", admin.Commands{}.AllowSteps(topic, admin.Write)...)
 			p.Reason, p.Topic = "not_authorized", topic
 			found.add(p)

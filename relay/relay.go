@@ -48,14 +48,6 @@ const (
 	waitingAfterFailover
 )
 
-// Role is what an instance does.
-type Role string
-
-const (
-	RoleStandby Role = "standby"
-	RoleActive  Role = "active"
-)
-
 var (
 	// ErrActive is returned when another relay of this name is active and the relay may not stand by.
 	ErrActive = errors.New("another relay of this name is active")

@@ -10,6 +10,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/mysql/lease"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
 )
@@ -140,7 +141,7 @@ func (c *candidacy) prepareRestart(again *restart, ended *session) (active bool,
 	if err := awaitHeldLease(c.ctx, r.opts.Lease); err != nil {
 		return false, unlessStopped(c.ctx, err)
 	}
-	r.log.Warn("starting over from the last checkpoint", "err", Sentence(again))
+	r.log.Warn("starting over from the last checkpoint", "err", status.Sentence(again))
 
 	// The first failure is retried at once. A session that has committed something starts the count again.
 	if again.committed {
@@ -298,7 +299,7 @@ func (r *Relay) beginTenure(ctx context.Context) (*tenure, error) {
 func (r *Relay) endTenure(ctx context.Context, t *tenure, err error) error {
 	if errors.Is(context.Cause(ctx), ErrReload) && !isHalt(err) && !errors.Is(err, errTakenOver) {
 		if err != nil {
-			r.log.Warn("reloading from the last saved checkpoint; some rows may be duplicates", "err", Sentence(err))
+			r.log.Warn("reloading from the last saved checkpoint; some rows may be duplicates", "err", status.Sentence(err))
 		}
 		r.inherited = t
 		return nil
@@ -328,7 +329,7 @@ func (r *Relay) waitStore(ctx context.Context) (checkpoint.Store, error) {
 		if attempt == 1 {
 			r.setWaiting(waitingForStore)
 			r.history.sawOtherLeader.Store(true)
-			r.log.Info("standing by", "err", Sentence(err))
+			r.log.Info("standing by", "err", status.Sentence(err))
 		}
 		if err := backoff.Sleep(ctx, backoff.Delay(attempt, minRetry, maxStoreWait)); err != nil {
 			return nil, err
@@ -371,7 +372,7 @@ func (r *Relay) waitLease(ctx context.Context, ended <-chan error) error {
 
 // awaitHeldLease waits until a lease that was held before is held again. It returns errLeaseTaken if another instance
 // has the lease.
-func awaitHeldLease(ctx context.Context, lease Lease) error {
+func awaitHeldLease(ctx context.Context, lease lease.Lease) error {
 	for ctx.Err() == nil {
 		changed := lease.Changed()
 		switch s := lease.State(); {

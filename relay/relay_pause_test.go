@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"outbox-relay/relay"
+	"outbox-relay/internal/status"
 )
 
 // told calls Pause or Resume and demands that it succeeds.
@@ -36,7 +36,7 @@ func (g *rig) wantPaused(want bool) {
 	if got := !s.PausedSince.IsZero(); got != want {
 		g.t.Errorf("the status says paused %t, want %t", got, want)
 	}
-	if s.Role == relay.RoleActive && (s.Cause == relay.CausePaused) != want {
+	if s.Role == status.RoleActive && (s.Cause == status.CausePaused) != want {
 		g.t.Errorf("the cause is %q: %s", s.Cause, s.Reason)
 	}
 }
@@ -128,13 +128,13 @@ func TestAPausedStandbyStandsByAndPausesWhenItTakesOver(t *testing.T) {
 		if got := told(t, g.relay.Pause); !strings.Contains(got, "not active") {
 			t.Error(got)
 		}
-		if s := g.relay.Status(); s.Role != relay.RoleStandby || !s.Ready {
+		if s := g.relay.Status(); s.Role != status.RoleStandby || !s.Ready {
 			t.Errorf("it is %s, ready %t: %s", s.Role, s.Ready, s.Reason)
 		}
 		g.source.foreign(t, 11, true)
 		g.lease.win()
 		after(2 * interval)
-		g.wantRole(relay.RoleActive)
+		g.wantRole(status.RoleActive)
 		g.wantPaused(true)
 		g.wantStored(uuid + ":1-10")
 		// The next active instance may go on; what this one was told is over then.

@@ -12,6 +12,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/status"
 	"outbox-relay/relay"
 )
 
@@ -98,12 +99,12 @@ func TestLeaseIsAskedForOnlyWithTheStoreInHand(t *testing.T) {
 		if _, runs := g.lease.runsNow(); runs != 0 {
 			t.Error("the lease was asked for without the store")
 		}
-		if s := g.relay.Status(); s.Role != relay.RoleStandby || !s.Ready {
+		if s := g.relay.Status(); s.Role != status.RoleStandby || !s.Ready {
 			t.Errorf("waiting for the store it is %s, ready %t: %s", s.Role, s.Ready, s.Reason)
 		}
 		g.place.with(func() { g.place.held = false })
 		after(interval)
-		g.wantRole(relay.RoleActive)
+		g.wantRole(status.RoleActive)
 		g.mustStop()
 		if running, runs := g.lease.runsNow(); running != 0 || runs != 1 {
 			t.Errorf("after the end %d of %d runs of the lease are under way", running, runs)
@@ -142,7 +143,7 @@ func TestLeaseLostAndWonAgainReadsNothingTwice(t *testing.T) {
 		}
 		after(time.Minute)
 		g.wantStored(uuid + ":1-10")
-		g.wantRole(relay.RoleActive)
+		g.wantRole(status.RoleActive)
 		g.lease.win()
 		synctest.Wait()
 		if !g.sink.hooks.Allowed() || !g.source.allowed() {
@@ -194,7 +195,7 @@ func TestSessionEndsWhenAnotherIsSeenWithTheLock(t *testing.T) {
 		g.source.foreign(t, 11, true)
 		g.lease.loseToOther()
 		synctest.Wait()
-		g.wantRole(relay.RoleStandby)
+		g.wantRole(status.RoleStandby)
 		if g.sink.running() != 0 {
 			t.Error("the session goes on")
 		}
@@ -209,10 +210,10 @@ func TestSessionEndsWhenAnotherIsSeenWithTheLock(t *testing.T) {
 		})
 		token := g.place.token()
 		after(time.Minute)
-		g.wantRole(relay.RoleStandby)
+		g.wantRole(status.RoleStandby)
 		g.lease.win()
 		after(interval)
-		g.wantRole(relay.RoleActive)
+		g.wantRole(status.RoleActive)
 		if last := g.opened[len(g.opened)-1]; last != uuid+":1-20" {
 			t.Errorf("it goes on from %s", last)
 		}
@@ -234,7 +235,7 @@ func TestSessionStartsOverWhenAnotherWasActiveMeanwhile(t *testing.T) {
 		})
 		g.lease.win()
 		after(time.Minute)
-		g.wantRole(relay.RoleActive)
+		g.wantRole(status.RoleActive)
 		if len(g.opened) != 2 || g.opened[1] != uuid+":1-20" {
 			t.Errorf("sources were opened at %v", g.opened)
 		}
@@ -260,7 +261,7 @@ func TestFencedSourceEndsTheSession(t *testing.T) {
 	scenario(t, func(t *testing.T, g *rig) {
 		g.start()
 		g.source.fails(binlog.ErrFenced)
-		g.wantRole(relay.RoleStandby)
+		g.wantRole(status.RoleStandby)
 		if running, _ := g.lease.runsNow(); running != 0 {
 			t.Error("it asks for the lease at once, and may fight with one that holds another")
 		}
@@ -268,7 +269,7 @@ func TestFencedSourceEndsTheSession(t *testing.T) {
 			t.Errorf("while another one is active it is not ready: %s", s.Reason)
 		}
 		after(time.Minute)
-		g.wantRole(relay.RoleActive)
+		g.wantRole(status.RoleActive)
 		g.mustStop()
 	})
 }

@@ -8,6 +8,9 @@ import (
 	"strings"
 	"sync/atomic"
 	"time"
+
+	"outbox-relay/internal/sink"
+	"outbox-relay/internal/status"
 )
 
 // A relay that has deadlocked would keep its lease forever, so no standby would take over. The watchdog detects such a
@@ -17,9 +20,6 @@ import (
 // ErrFrozen is returned by Run when a part of the relay has stopped making progress although it is not waiting on a
 // server. The relay has given up the leader lease. Its goroutines may never end, so the process should exit.
 var ErrFrozen = errors.New("the relay is frozen")
-
-// CauseFrozen is the cause of a relay whose Run has returned ErrFrozen.
-const CauseFrozen Cause = "frozen"
 
 const (
 	// frozenAfter is how many checks in a row, one per second, must see no progress. Counting checks instead of time
@@ -64,16 +64,16 @@ type activities struct{ pump, acks, saver activity }
 // watchdog decides whether a relay is frozen. Relay.supervise increments failedChecks every second, and
 // Relay.checkProgress resets the count while all parts make progress. A call of Status that hangs therefore counts too.
 type watchdog struct {
-	failedChecks        atomic.Int32           // seconds since progress was last seen
-	suspect             atomic.Pointer[string] // the part that was stuck at the last finished Status call, or nil
-	unwatchedStatsCalls atomic.Int32           // running calls of Sink.Stats, counted unless Options.WatchSink is set
-	frozen              atomic.Pointer[Status] // replaces the status once the relay has given up
-	tenure              atomic.Pointer[tenure] // whose lease is to be given up
-	lastStates          [3]uint64              // of the three activities; used only by Relay.stuckPart
+	failedChecks        atomic.Int32                  // seconds since progress was last seen
+	suspect             atomic.Pointer[string]        // the part that was stuck at the last finished Status call, or nil
+	unwatchedStatsCalls atomic.Int32                  // running calls of Sink.Stats, counted unless Options.WatchSink is set
+	frozen              atomic.Pointer[status.Status] // replaces the status once the relay has given up
+	tenure              atomic.Pointer[tenure]        // whose lease is to be given up
+	lastStates          [3]uint64                     // of the three activities; used only by Relay.stuckPart
 }
 
 // checkProgress returns the status, and resets the watchdog's count unless a part is stuck.
-func (r *Relay) checkProgress() Status {
+func (r *Relay) checkProgress() status.Status {
 	w := &r.watchdog
 	st := r.Status()
 	if part := r.stuckPart(&st); part != "" {
@@ -86,7 +86,7 @@ func (r *Relay) checkProgress() Status {
 }
 
 // stuckPart names a part that has had work and has made no progress since the previous call, or returns "".
-func (r *Relay) stuckPart(st *Status) string {
+func (r *Relay) stuckPart(st *status.Status) string {
 	s := r.currentSession()
 	if s == nil {
 		return ""
@@ -112,7 +112,7 @@ func (r *Relay) stuckPart(st *Status) string {
 }
 
 // sinkStats returns the sink's state. Time spent in a sink that is not watched does not count.
-func (r *Relay) sinkStats(s *session) SinkStats {
+func (r *Relay) sinkStats(s *session) sink.Stats {
 	if !r.opts.WatchSink {
 		r.watchdog.unwatchedStatsCalls.Add(1)
 		defer r.watchdog.unwatchedStatsCalls.Add(-1)
@@ -158,9 +158,9 @@ func (r *Relay) giveUp() error {
 	}
 	err := fmt.Errorf("%w: %s has made no progress for %d s; restart it, and report the stacks in its log as a bug",
 		ErrFrozen, part, frozenAfter)
-	w.frozen.Store(&Status{
-		Name: r.opts.Name, Instance: r.opts.Instance, Role: RoleStandby, StartedAt: r.started,
-		Cause: CauseFrozen, Reason: err.Error(), LastError: err.Error(),
+	w.frozen.Store(&status.Status{
+		Name: r.opts.Name, Instance: r.opts.Instance, Role: status.RoleStandby, StartedAt: r.started,
+		Cause: status.CauseFrozen, Reason: err.Error(), LastError: err.Error(),
 	})
 
 	runWithGrace(func() {
@@ -195,7 +195,7 @@ const watchInterval = 500 * time.Millisecond
 func (r *Relay) watchStatus(ctx context.Context) {
 	t := time.NewTicker(watchInterval)
 	defer t.Stop()
-	loggedCause, loggedRole := CauseStarting, RoleStandby
+	loggedCause, loggedRole := status.CauseStarting, status.RoleStandby
 	warnedOfPurge := false
 	for {
 		select {
@@ -209,17 +209,17 @@ func (r *Relay) watchStatus(ctx context.Context) {
 		switch {
 		case s.PurgeNear != "" && !warnedOfPurge:
 			r.log.Warn("binlogs that a restart needs may soon be purged", "reason", s.PurgeNear)
-		case s.PurgeNear == "" && warnedOfPurge && s.Role == RoleActive:
+		case s.PurgeNear == "" && warnedOfPurge && s.Role == status.RoleActive:
 			r.log.Info("the binlogs that a restart needs are no longer about to be purged")
 		}
 		warnedOfPurge = s.PurgeNear != ""
 
 		switch {
-		case s.Cause == loggedCause && s.Role == loggedRole, s.Cause == CauseStarting:
+		case s.Cause == loggedCause && s.Role == loggedRole, s.Cause == status.CauseStarting:
 			continue
 		case s.Ready:
 			r.log.Info("ready", "role", string(s.Role))
-		case s.Cause != CauseHalted:
+		case s.Cause != status.CauseHalted:
 			r.log.Warn("not ready", "cause", string(s.Cause), "reason", reasonWithoutSteps(&s), "role", string(s.Role))
 		}
 		loggedCause, loggedRole = s.Cause, s.Role
@@ -227,8 +227,8 @@ func (r *Relay) watchStatus(ctx context.Context) {
 }
 
 // reasonWithoutSteps says why a relay is not ready. The log leaves the steps to the status command.
-func reasonWithoutSteps(s *Status) string {
-	if len(s.Problems) > 0 && (s.Problems[0].Blocks || s.Role == RoleStandby) {
+func reasonWithoutSteps(s *status.Status) string {
+	if len(s.Problems) > 0 && (s.Problems[0].Blocks || s.Role == status.RoleStandby) {
 		return s.Problems[0].What
 	}
 	return s.Reason

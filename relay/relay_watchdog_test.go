@@ -10,18 +10,20 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"outbox-relay/internal/sink"
+	"outbox-relay/internal/status"
 	"outbox-relay/relay"
 	"outbox-relay/router"
 )
 
 // hookedSink calls a function before Stats and Publish.
 type hookedSink struct {
-	relay.Sink
+	sink.Sink
 
 	at func(place string)
 }
 
-func (s hookedSink) Stats() relay.SinkStats {
+func (s hookedSink) Stats() sink.Stats {
 	s.at("stats")
 	return s.Sink.Stats()
 }
@@ -43,7 +45,7 @@ func blockAt(g *rig, place string) (release func()) {
 	}
 	open := g.options.OpenSink
 	g.options.Points = func(p relay.Point) { at(string(p)) }
-	g.options.OpenSink = func(h relay.SinkHooks, reg prometheus.Registerer) (relay.Sink, error) {
+	g.options.OpenSink = func(h sink.Hooks, reg prometheus.Registerer) (sink.Sink, error) {
 		s, err := open(h, reg)
 		return hookedSink{s, at}, err
 	}
@@ -66,7 +68,7 @@ func TestAFrozenRelayGivesUpItsLease(t *testing.T) {
 					took < 30*time.Second || took > 35*time.Second {
 					t.Errorf("after %s, Run returns %v", took, err)
 				}
-				if st := g.relay.Status(); st.Ready || st.Cause != relay.CauseFrozen || g.lease.State().Held {
+				if st := g.relay.Status(); st.Ready || st.Cause != status.CauseFrozen || g.lease.State().Held {
 					t.Errorf("the lease is %+v, and the status %+v", g.lease.State(), st)
 				}
 				release()

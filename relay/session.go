@@ -18,7 +18,11 @@ import (
 	"outbox-relay/internal/cleanup"
 	"outbox-relay/internal/cleanup/afterpublish"
 	"outbox-relay/internal/permit"
+	"outbox-relay/internal/poison"
 	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/readback/auditing"
+	"outbox-relay/internal/sink"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/status/stored"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
@@ -53,9 +57,9 @@ type session struct {
 	// Optional features attach themselves here before the session runs.
 	tasks      []func(context.Context) // each runs on a goroutine of its own until the session ends
 	onAck      func(seqs []uint64)     // sees acknowledgements before the tracker does; may be nil
-	amendStats []func(*SinkStats)      // add their errors to those of the sink
+	amendStats []func(*sink.Stats)     // add their errors to those of the sink
 	follower   follower                // may be nil
-	auditor    Auditor                 // may be nil
+	auditor    auditing.Auditor        // may be nil
 	cleanups   []cleanupPart
 
 	stop context.CancelFunc // stops the session cleanly
@@ -65,7 +69,7 @@ type session struct {
 	pump      *pump
 	input     input          // the binlog or polling
 	snapshot  *snapshotInput // is read first; may be nil
-	sink      Sink
+	sink      sink.Sink
 	committer *committer       // nil unless the sink is Transactional
 	encoder   *retryingEncoder // nil without Options.Encoder
 
@@ -75,7 +79,7 @@ type session struct {
 	// confirmedTerm is the lease term in which this session is known to be the only active one. See guardLease.
 	confirmedTerm atomic.Uint64
 
-	rejected atomic.Pointer[Poison] // the first row that the sink has refused under the halt policy
+	rejected atomic.Pointer[poison.Poison] // the first row that the sink has refused under the halt policy
 
 	ended       context.Context // its cause is a *HaltError, a *restart, errTakenOver or a component's error
 	setEnded    context.CancelCauseFunc
@@ -188,11 +192,11 @@ func (s *session) open(reg prometheus.Registerer) (err error) {
 		reg.MustRegister(s.auditor)
 	}
 
-	hooks := SinkHooks{Acked: s.acked, Judge: s.poison.apply, Poisoned: s.poisoned, Allowed: s.allowed, Lost: s.recordLoss}
+	hooks := sink.Hooks{Acked: s.acked, Judge: s.poison.apply, Poisoned: s.poisoned, Allowed: s.allowed, Lost: s.recordLoss}
 	if s.sink, err = s.opts.OpenSink(hooks, reg); err != nil {
 		return err
 	}
-	if t, ok := s.sink.(Transactional); ok {
+	if t, ok := s.sink.(sink.Transactional); ok {
 		s.committer = newCommitter(t, s.saver, s.progress, s.opts.Points)
 		s.tracker.Gather() // a commit acknowledges many transactions at once, so they can share an entry
 	}
@@ -335,8 +339,8 @@ func (s *session) awaitEnd(ctx, work context.Context) {
 func (s *session) end(cause error) {
 	// These errors need not be final. The loader reads the store again, and finds out whether another instance took
 	// over.
-	fenced := errors.Is(cause, ErrSinkFenced)
-	if fenced || errors.Is(cause, ErrSinkAborted) || errors.Is(cause, checkpoint.ErrLost) {
+	fenced := errors.Is(cause, sink.ErrFenced)
+	if fenced || errors.Is(cause, sink.ErrAborted) || errors.Is(cause, checkpoint.ErrLost) {
 		cause = &restart{cause: cause, fenced: fenced, committed: s.committer.hasCommitted()}
 	}
 	s.setEnded(cause)
@@ -373,8 +377,8 @@ func (s *session) acked(seqs []uint64) {
 }
 
 // poisoned implements SinkHooks.Poisoned. It halts the session at a record that the sink has rejected.
-func (s *session) poisoned(p *Poison) {
-	p.fillGTID()
+func (s *session) poisoned(p *poison.Poison) {
+	p.FillGTID()
 	s.stalls.notePoisonHalt(p)
 
 	if s.committer == nil || p.GTID == "" { // no GTID means no single row, so a restart would not help
@@ -385,7 +389,7 @@ func (s *session) poisoned(p *Poison) {
 
 	// With exactly-once delivery, the Kafka transaction also holds later records, so it cannot be committed. The next
 	// session reads the rows again, commits those before this row, and then halts.
-	_, row, _ := parseRowPosition(p.Position)
+	_, row, _ := poison.ParsePosition(p.Position)
 	s.end(&restart{cause: p, poison: &knownPoison{p, row}, committed: s.committer.hasCommitted()})
 }
 
@@ -519,7 +523,7 @@ func (s *session) guardLease(ctx context.Context) {
 			if err != nil {
 				failures++
 				if failures == 1 {
-					s.log.Warn("cannot load the checkpoint after regaining the lease; retrying", "err", Sentence(err))
+					s.log.Warn("cannot load the checkpoint after regaining the lease; retrying", "err", status.Sentence(err))
 				}
 				_ = backoff.Sleep(ctx, backoff.Delay(failures, minRetry, s.opts.SaveInterval))
 				continue

@@ -7,6 +7,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/sink"
 	"outbox-relay/internal/support/async"
 )
 
@@ -107,7 +108,7 @@ func (p *progress) wakeIfAdvanced(a checkpoint.Advance) {
 }
 
 // waitRoom blocks while limit transactions are in flight. A stalled topic would otherwise grow the tracker unbounded.
-func (p *progress) waitRoom(ctx context.Context, limit int, sink Sink) error {
+func (p *progress) waitRoom(ctx context.Context, limit int, sink sink.Sink) error {
 	for p.tracker.InFlight() >= limit {
 		sink.Flush() // no record follows for now, so the sink should not wait to fill its batches
 		select {

@@ -11,7 +11,9 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/permit"
+	"outbox-relay/internal/poison"
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/sink"
 	"outbox-relay/relay/hold"
 	"outbox-relay/router"
 )
@@ -33,7 +35,7 @@ type pump struct {
 	pause    *pauseState
 	activity *activity
 
-	sink      Sink       // a holdingSink if stalled topics are isolated
+	sink      sink.Sink  // a holdingSink if stalled topics are isolated
 	committer *committer // nil unless the sink is Transactional
 	tracker   *checkpoint.Tracker
 	progress  *progress
@@ -74,7 +76,7 @@ type origin struct {
 // errCaughtUp ends the pump under UntilCaughtUp.
 var errCaughtUp = errors.New("caught up")
 
-func newPump(s *session, sink Sink) *pump {
+func newPump(s *session, sink sink.Sink) *pump {
 	return &pump{
 		opts: s.opts, log: s.log, metrics: s.metrics, pause: s.pause, activity: &s.activities.pump,
 		sink: sink, committer: s.committer, tracker: s.tracker, progress: s.progress, held: s.stalls.held, poison: s.poison,
@@ -170,7 +172,7 @@ func metaOf(row *binlog.Row, name []byte, micros int64) router.Meta {
 
 // rejection says why the current record cannot be published as it is.
 type rejection struct {
-	poison       *Poison
+	poison       *poison.Poison
 	topicSkipped bool // the operator has skipped the record's topic
 }
 
@@ -232,7 +234,7 @@ func (p *pump) sendToSink(ctx context.Context, rejected rejection) (enqueued boo
 			return true, nil
 		}
 
-		bad, isPoison := errors.AsType[*Poison](err)
+		bad, isPoison := errors.AsType[*poison.Poison](err)
 		if !isPoison {
 			return false, err
 		}
@@ -253,23 +255,23 @@ func (p *pump) reject(ctx context.Context, d rowDecision) (enqueued bool, _ erro
 		return false, fmt.Errorf("routing a row of transaction %s: %w", p.from.name, d.cause)
 	}
 
-	poison := poisonFromRouter(bad)
-	poison.GTID, poison.Err = string(p.from.name), d.cause
+	rejected := poison.FromRouter(bad)
+	rejected.GTID, rejected.Err = string(p.from.name), d.cause
 	switch bad.Reason {
 	case router.ReasonUnmatched:
 		p.countUnmatched()
 	case router.ReasonRowTooLarge:
-		poison.Size = int64(p.row.Size)
+		rejected.Size = int64(p.row.Size)
 	case router.ReasonMissingColumn, router.ReasonUndecodable:
-		poison.Steps = problem.Steps{problem.Do(ruleRemedy(bad)), tableRemedy(bad.Table, &p.row)}
+		rejected.Steps = problem.Steps{problem.Do(ruleRemedy(bad)), tableRemedy(bad.Table, &p.row)}
 	}
 
 	// A dead letter must stay in the order of its key, so it goes through the sink. A halt or a discard takes effect at
 	// once.
-	if policy, _ := p.poison.policy(poison, p.rec.Rule); policy.Action == DeadLetterPoison {
-		return p.enqueue(ctx, rejection{poison: poison, topicSkipped: d.skip != nil})
+	if policy, _ := p.poison.policy(rejected, p.rec.Rule); policy.Action == poison.DeadLetter {
+		return p.enqueue(ctx, rejection{poison: rejected, topicSkipped: d.skip != nil})
 	}
-	_, err := p.applyPolicy(poison, &p.rec)
+	_, err := p.applyPolicy(rejected, &p.rec)
 	return false, err
 }
 
@@ -278,10 +280,10 @@ func (p *pump) countUnmatched() {
 }
 
 // applyPolicy returns the record to publish instead of a poison record, nil to drop it, or a *HaltError.
-func (p *pump) applyPolicy(bad *Poison, rec *router.Record) (*router.Record, error) {
+func (p *pump) applyPolicy(bad *poison.Poison, rec *router.Record) (*router.Record, error) {
 	bad.GTID = string(p.from.name)
 	if bad.ID == "" {
-		bad.rowName = permit.NameOf(&p.row)
+		bad.RowName = permit.NameOf(&p.row)
 	}
 
 	instead, drop := p.poison.apply(bad, rec)

@@ -17,6 +17,7 @@ import (
 	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/permit"
+	"outbox-relay/internal/poison"
 	"outbox-relay/internal/testkit/fakemysql"
 	"outbox-relay/router"
 )
@@ -25,7 +26,7 @@ func TestAPermitDiscardsOnlyTheRowsThatWereCounted(t *testing.T) {
 	s := newIdleSession(t)
 	var rows permit.Rows
 	for _, n := range []int{1, 3} {
-		insert := permit.Insert{GTID: trialGTID.String(), Number: n, Reason: permit.TooLarge, Table: "app.o"}
+		insert := permit.Insert{GTID: trialGTID.String(), Number: n, Reason: poison.TooLarge, Table: "app.o"}
 		rows = append(rows, permit.Row{Insert: insert, State: permit.Gone})
 	}
 	e := &s.pump.decider
@@ -58,7 +59,7 @@ func TestAPermitDiscardsOnlyTheRowsThatWereCounted(t *testing.T) {
 
 func TestAnInterruptionDiscardsNoRow(t *testing.T) {
 	s := newIdleSession(t)
-	s.opts.PoisonPolicy = func(int) PoisonPolicy { return PoisonPolicy{Action: SkipPoison} }
+	s.opts.PoisonPolicy = func(int) poison.Policy { return poison.Policy{Action: poison.Skip} }
 	s.poison.skips = newRowSkips([]checkpoint.Skip{{Position: trialRow, Table: "app.o"}})
 	s.out.err = context.Canceled
 	p := s.pump
@@ -78,7 +79,7 @@ func TestAnInterruptionDiscardsNoRow(t *testing.T) {
 
 func TestADeadLetterLosesItsValueOnlyAsALastResort(t *testing.T) {
 	const timestamp = string(router.ReasonInvalidTimestamp)
-	marked := []router.Header{{Key: headerReason}}
+	marked := []router.Header{{Key: "dead-letter-reason"}}
 	for name, c := range map[string]struct {
 		rec    router.Record
 		reason string
@@ -89,14 +90,14 @@ func TestADeadLetterLosesItsValueOnlyAsALastResort(t *testing.T) {
 		"its timestamp is rejected":   {router.Record{Topic: "dead", Headers: marked}, timestamp},
 	} {
 		s := newIdleSession(t)
-		s.opts.PoisonPolicy = func(int) PoisonPolicy { return PoisonPolicy{Action: DeadLetterPoison, Topic: "dead"} }
+		s.opts.PoisonPolicy = func(int) poison.Policy { return poison.Policy{Action: poison.DeadLetter, Topic: "dead"} }
 		rec := &c.rec
 		rec.Value = []byte("v")
 
 		var values [][]byte
 		for range 4 {
 			var drop bool
-			if rec, drop = s.poison.apply(&Poison{Reason: c.reason}, rec); drop {
+			if rec, drop = s.poison.apply(&poison.Poison{Reason: c.reason}, rec); drop {
 				t.Errorf("%s: the record is dropped", name)
 			}
 			if rec == nil {
@@ -119,13 +120,13 @@ func TestASkipThatAsksForADeadLetterHaltsWithoutATopic(t *testing.T) {
 }
 
 func TestOnlyForeseeableRowsOfTheBinlogCanBeDiscardedInBulk(t *testing.T) {
-	for p, want := range map[*Poison]bool{
+	for p, want := range map[*poison.Poison]bool{
 		{Position: trialRow, Reason: "too_large"}:             true,
 		{Position: trialRow, Err: &router.Poison{}}:           true,
 		{Position: trialRow, Reason: "refused"}:               false,
 		{Position: "snapshot:app.o:1#0", Reason: "too_large"}: false,
 	} {
-		if got := p.isPredictableFromBinlog(); got != want {
+		if got := p.IsPredictableFromBinlog(); got != want {
 			t.Errorf("%s at %s: got %t", p.Reason, p.Position, got)
 		}
 	}

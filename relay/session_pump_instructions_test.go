@@ -10,7 +10,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/internal/kafka/stall"
+	"outbox-relay/internal/sink"
 	"outbox-relay/internal/testkit/instructions"
 	"outbox-relay/relay"
 	"outbox-relay/router"
@@ -33,9 +33,9 @@ func TestCountingARowThatWasCommittedAloneAllocatesNothing(t *testing.T) {
 }
 
 // isolatingSink makes the session check each record for a stall, as it does with Kafka.
-type isolatingSink struct{ sink }
+type isolatingSink struct{ idleSink }
 
-func (*isolatingSink) Isolator() stall.Sink { return nil }
+func (*isolatingSink) Isolator() sink.Isolator { return nil }
 
 // BenchmarkPublish routes a small row and enqueues it in a sink that does nothing.
 func BenchmarkPublish(b *testing.B) { benchmarkPublish(b, false) }
@@ -63,8 +63,8 @@ func publisher(tb testing.TB, alone bool) func() {
 		SaveInterval: interval, Heartbeat: time.Second, DrainTimeout: time.Second, MaxInFlight: 100,
 	}
 	o.FirstPosition = func(context.Context) (*gtid.Set, error) { return &gtid.Set{}, nil }
-	o.OpenSink = func(relay.SinkHooks, prometheus.Registerer) (relay.Sink, error) { return &isolatingSink{}, nil }
-	o.OpenSource = func(*gtid.Set, relay.SourceHooks, prometheus.Registerer) (relay.Source, error) {
+	o.OpenSink = func(sink.Hooks, prometheus.Registerer) (sink.Sink, error) { return &isolatingSink{}, nil }
+	o.OpenSource = func(*gtid.Set, binlog.Hooks, prometheus.Registerer) (binlog.TransactionReader, error) {
 		return newSource(), nil
 	}
 	row := binlog.Row{Table: outboxColumns}

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"outbox-relay/relay"
+	"outbox-relay/internal/poison"
 )
 
 func bothDeliveries(t *testing.T, name string, f func(t *testing.T, g *rig, exactlyOnce bool)) {
@@ -25,13 +25,13 @@ func wantPublished(t *testing.T, b *broker, want string) {
 }
 
 func TestPumpPublishesRowsInOrderUnderEachPolicyAndThenReadsTheBinlog(t *testing.T) {
-	for want, action := range map[string]relay.PoisonAction{
-		"a b c d": relay.SkipPoison,
-		"a dead:null-key b dead:too-large c dead:rejected d": relay.DeadLetterPoison,
+	for want, action := range map[string]poison.Action{
+		"a b c d": poison.Skip,
+		"a dead:null-key b dead:too-large c dead:rejected d": poison.DeadLetter,
 	} {
 		bothDeliveries(t, want, func(t *testing.T, g *rig, exactlyOnce bool) {
 			_, b := withRows(g, exactlyOnce, "a", nullKey, "b", tooLarge, "c", rejected, "d")
-			g.options.PoisonPolicy = func(int) relay.PoisonPolicy { return relay.PoisonPolicy{Action: action, Topic: "dead"} }
+			g.options.PoisonPolicy = func(int) poison.Policy { return poison.Policy{Action: action, Topic: "dead"} }
 			g.start()
 			g.source.foreign(t, 11, true)
 			wantPublished(t, b, want)

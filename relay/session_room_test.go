@@ -6,13 +6,14 @@ import (
 	"time"
 
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/sink"
 	"outbox-relay/relay"
 )
 
-// idleSink takes nothing and has nothing.
-type idleSink struct{ relay.Sink }
+// flushSink takes nothing and has nothing.
+type flushSink struct{ sink.Sink }
 
-func (idleSink) Flush() {}
+func (flushSink) Flush() {}
 
 func TestRoomIsSeenWhenAcknowledgementsRaceWithTheEndOfATransaction(t *testing.T) {
 	t.Parallel()
@@ -21,7 +22,7 @@ func TestRoomIsSeenWhenAcknowledgementsRaceWithTheEndOfATransaction(t *testing.T
 	const patience = 20 * time.Second // for each transaction, because the machine decides how long all of them take
 	stuck := time.AfterFunc(patience, cancel)
 	defer stuck.Stop()
-	room := relay.NewRoom(1, idleSink{})
+	room := relay.NewRoom(1, flushSink{})
 	acks := make(chan uint64)
 	defer close(acks)
 	go func() { // ends with the test

@@ -9,6 +9,7 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/permit"
+	"outbox-relay/internal/poison"
 	"outbox-relay/relay/hold"
 	"outbox-relay/router"
 )
@@ -93,7 +94,7 @@ func (r *rowDecider) wasReadDuringStall(id gtid.GTID) bool {
 // knownPoison is a row that the broker rejected inside a Kafka transaction. The next session halts before it, so that
 // the earlier rows can be committed.
 type knownPoison struct {
-	poison *Poison
+	poison *poison.Poison
 	row    int
 }
 
@@ -187,11 +188,11 @@ const (
 // row that would halt the relay, so a stored skip of the row and any other poison policy take precedence. See
 // internal/permit/DESIGN.md.
 func (r *rowDecider) applyPermit(ctx context.Context, c *currentRow, cause error) permitResult {
-	poison := r.predictPoison(c, cause)
-	if poison == nil {
+	bad := r.predictPoison(c, cause)
+	if bad == nil {
 		return permitNotApplied
 	}
-	if policy, _ := r.poison.policy(poison, c.rec.Rule); policy.Action != HaltAtPoison {
+	if policy, _ := r.poison.policy(bad, c.rec.Rule); policy.Action != poison.Halt {
 		return permitNotApplied
 	}
 
@@ -199,10 +200,10 @@ func (r *rowDecider) applyPermit(ctx context.Context, c *currentRow, cause error
 	// from this server, which on some servers differs from the original time in commitMicros.
 	insert := permit.Insert{
 		Name: permit.NameOf(&c.row), GTID: string(c.from.name), Number: c.row.Number,
-		CommitMicros: c.from.readMicros, Reason: router.Reason(poison.Reason),
+		CommitMicros: c.from.readMicros, Reason: router.Reason(bad.Reason),
 	}
 
-	log := r.log.With("reason", poison.Reason, "position", poison.Position, "table", poison.Table, "id", poison.idText())
+	log := r.log.With("reason", bad.Reason, "position", bad.Position, "table", bad.Table, "id", bad.IDText())
 	r.activity.enter(phaseWaiting)
 	// ConsumeRow may read the row from its table. The state is empty if the permit does not list the INSERT, and after any
 	// error, which includes a row that has changed since fix counted it.
@@ -221,8 +222,8 @@ func (r *rowDecider) applyPermit(ctx context.Context, c *currentRow, cause error
 
 	// The marker and the audit read only the INSERT from the binlog, and Kafka never gets the inserted values. Both must
 	// therefore treat the row as skipped, even if its corrected version is published.
-	r.poison.reportFailure(poison)
-	r.poison.onSkipped(poison.Position)
+	r.poison.reportFailure(bad)
+	r.poison.onSkipped(bad.Position)
 	// IsLost means that the row is still poison or has been deleted from its table, so no version of it can be published.
 	if state.IsLost() {
 		log.Warn("poison record discarded by the operator")
@@ -235,7 +236,7 @@ func (r *rowDecider) applyPermit(ctx context.Context, c *currentRow, cause error
 	// After a crash during a stall, step 2 would look at the INSERT's topic, and could omit the row although its corrected
 	// record was still waiting for another topic. NoteRerouted prevents that: until the checkpoint has advanced past this
 	// transaction, a restart omits no rows.
-	if rec.Topic != validTopicOrEmpty(poison.Topic) {
+	if rec.Topic != poison.ValidTopicOrEmpty(bad.Topic) {
 		r.held.NoteRerouted(c.from.id)
 	}
 	c.rec.Release()
@@ -250,15 +251,15 @@ var errOversized = errors.New("its inserted values exceed the limit of its topic
 
 // predictPoison returns the reason why the current row cannot be published with its inserted values, or nil. Either the
 // router or the encoder has rejected the row (cause), or the permit lists the row as too large for its topic.
-func (r *rowDecider) predictPoison(c *currentRow, cause error) *Poison {
+func (r *rowDecider) predictPoison(c *currentRow, cause error) *poison.Poison {
 	if routed, rejected := errors.AsType[*router.Poison](cause); rejected {
-		return poisonFromRouter(routed)
+		return poison.FromRouter(routed)
 	}
 	if cause != nil || !r.permit.IsOversized(c.from.name, c.row.Number) {
 		return nil
 	}
-	return &Poison{
-		Reason: string(permit.TooLarge), Err: errOversized,
+	return &poison.Poison{
+		Reason: string(poison.TooLarge), Err: errOversized,
 		Position: c.position(), Table: c.rec.Table, ID: string(c.rec.ID), Topic: c.rec.Topic,
 	}
 }

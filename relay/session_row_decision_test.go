@@ -15,6 +15,8 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/permit"
+	"outbox-relay/internal/poison"
+	"outbox-relay/internal/sink"
 	"outbox-relay/relay/hold"
 	"outbox-relay/router"
 )
@@ -92,7 +94,7 @@ func TestTheCleanupIsToldOfEachOversizedRowThatIsGivenUp(t *testing.T) {
 	e := rowDecider{permit: trial.permit()}
 
 	bad := e.predictPoison(&currentRow{from: origin{name: []byte(trialGTID.String())}}, nil)
-	if bad == nil || bad.isReproducible() {
+	if bad == nil || bad.IsReproducible() {
 		t.Errorf("got %+v", bad)
 	}
 }
@@ -111,7 +113,7 @@ func combinations(lines []string) (all [][]string) {
 
 // rowTrial passes one row to a pump. It is that pump's sink and encoder, and notes what happens.
 type rowTrial struct {
-	Sink // nil
+	sink.Sink // nil
 
 	words  []string
 	events []string
@@ -133,7 +135,7 @@ func (r *rowTrial) Publish(_ context.Context, rec *router.Record, _ uint64) erro
 	return nil
 }
 
-func (r *rowTrial) Refuse(_ context.Context, _ *router.Record, _ uint64, bad *Poison) error {
+func (r *rowTrial) Refuse(_ context.Context, _ *router.Record, _ uint64, bad *poison.Poison) error {
 	r.note("in its turn")
 	return bad
 }
@@ -202,12 +204,12 @@ func (r *rowTrial) session(routes *router.Router, m *metrics) *session {
 			opts: o, metrics: m, skips: newRowSkips(nil),
 			onFailed:  func(_, _, _ string) { r.note("failed") },
 			onSkipped: func(string) { r.note("excused") },
-			onDropped: func(*Poison) { r.note("listed") },
+			onDropped: func(*poison.Poison) { r.note("listed") },
 		},
 	}
 
 	if r.has("known") {
-		s.knownPoison = &knownPoison{poison: &Poison{GTID: trialGTID.String()}}
+		s.knownPoison = &knownPoison{poison: &poison.Poison{GTID: trialGTID.String()}}
 	}
 	if r.has("row-skipped") {
 		s.poison.skips = newRowSkips([]checkpoint.Skip{{Position: trialRow, Table: "app.o"}})
@@ -218,13 +220,13 @@ func (r *rowTrial) session(routes *router.Router, m *metrics) *session {
 	return s
 }
 
-func (r *rowTrial) policy(int) PoisonPolicy {
-	policy := PoisonPolicy{Topic: "dead"}
+func (r *rowTrial) policy(int) poison.Policy {
+	policy := poison.Policy{Topic: "dead"}
 	switch {
 	case r.has("skip"):
-		policy.Action = SkipPoison
+		policy.Action = poison.Skip
 	case r.has("dead_letter"):
-		policy.Action = DeadLetterPoison
+		policy.Action = poison.DeadLetter
 	}
 	return policy
 }
@@ -260,7 +262,7 @@ func (r *rowTrial) permit() *permit.Cursor {
 	if r.has("misfit") {
 		insert.Reason = router.ReasonSchemaMismatch
 	} else if r.has("large") {
-		insert.Reason = permit.TooLarge
+		insert.Reason = poison.TooLarge
 	}
 
 	row, version := permit.Row{Insert: insert, State: permit.Corrected}, permit.TableVersion{}

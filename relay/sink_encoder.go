@@ -2,35 +2,23 @@ package relay
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"log/slog"
 	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"outbox-relay/internal/kafka/stall"
-	"outbox-relay/internal/problem"
+	"outbox-relay/internal/sink"
 	"outbox-relay/internal/support/backoff"
-	"outbox-relay/internal/support/quote"
 	"outbox-relay/router"
 )
-
-// Encoder changes the value of a routed record before it is published. One goroutine at a time uses it.
-type Encoder interface {
-	// Encode replaces rec.Value with bytes that stay valid until the next call. It may block for the network until ctx
-	// ends. After an error rec is unchanged: a *router.Poison means that the value does not fit, and any other error
-	// is retryable.
-	Encode(ctx context.Context, rec *router.Record) error
-}
 
 const maxEncodeRetry = 5 * time.Second
 
 // retryingEncoder retries an Encoder that fails, for example while the Schema Registry is down. The pump calls encode
 // without the committer's lock, so that the records before such a stall are still committed.
 type retryingEncoder struct {
-	encoder Encoder
+	encoder sink.Encoder
 	flush   func() // of the sink
 	log     *slog.Logger
 	holding *holdingSink // if not nil, a record waits there for its schema, and other topics continue
@@ -40,19 +28,10 @@ type retryingEncoder struct {
 // schemaWait is a record that keeps the pump waiting for its schema.
 type schemaWait struct {
 	topic string
-	row   stall.Row
+	row   sink.Row
 	rule  int32
 	since time.Time
 	err   error
-}
-
-// awaitSchema adds a stall for a topic that waits for its schema. It does not wait itself.
-func (s *SinkStats) awaitSchema(topic string, since time.Time, err error) {
-	p := problem.From(problem.TopicStalled, err).
-		After(fmt.Sprintf("stalled since %s: topic %s is waiting for its schema: ", formatUTC(since), topic))
-	p.Reason, p.Topic, p.Since = "schema", topic, since.UTC()
-	s.addStall(p)
-	s.LastError = errors.New(quote.Terminal(p.Line()))
 }
 
 // waiting returns nil unless the pump waits for a schema, or has ended while it did. e may be nil.
@@ -85,7 +64,7 @@ func (e *retryingEncoder) encode(ctx context.Context, rec *router.Record) error 
 	}
 
 	err := e.encoder.Encode(ctx, rec)
-	if !isTransientEncodeError(err) {
+	if !sink.IsTransientEncodeError(err) {
 		return err
 	}
 	if mayHold {
@@ -97,8 +76,8 @@ func (e *retryingEncoder) encode(ctx context.Context, rec *router.Record) error 
 	e.flush()
 	e.log.Warn("cannot get the schema of a record; retrying", "topic", rec.Topic, "err", err)
 	since := time.Now()
-	for failures := 1; isTransientEncodeError(err); failures++ {
-		e.wait.Store(&schemaWait{rec.Topic, stall.RowOf(rec), rec.Rule, since, err})
+	for failures := 1; sink.IsTransientEncodeError(err); failures++ {
+		e.wait.Store(&schemaWait{rec.Topic, sink.RowOf(rec), rec.Rule, since, err})
 		if err := backoff.Sleep(ctx, backoff.Delay(failures, minRetry, maxEncodeRetry)); err != nil {
 			return err
 		}
@@ -110,14 +89,9 @@ func (e *retryingEncoder) encode(ctx context.Context, rec *router.Record) error 
 	return err
 }
 
-func isTransientEncodeError(err error) bool {
-	_, poison := errors.AsType[*router.Poison](err)
-	return err != nil && !poison
-}
-
 // addWaitToStats reports in stats that the pump is waiting for a schema, if it is. It is safe for concurrent use.
-func (e *retryingEncoder) addWaitToStats(stats *SinkStats) {
+func (e *retryingEncoder) addWaitToStats(stats *sink.Stats) {
 	if w := e.wait.Load(); w != nil {
-		stats.awaitSchema(w.topic, w.since, w.err)
+		stats.AddSchemaWait(w.topic, w.since, w.err)
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/permit"
+	"outbox-relay/internal/poison"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/support/quote"
@@ -246,7 +247,7 @@ func (o *Options) commandToResolve(h *HaltError) string {
 		return ""
 	}
 	// The shell treats a # inside a word literally, so the suffix #n alone is no reason to quote the position.
-	if name, _ := cutPosition(word); quote.Shell(name) != name {
+	if name, _ := poison.CutPosition(word); quote.Shell(name) != name {
 		word = quote.Shell(word)
 	}
 

@@ -12,12 +12,14 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/permit"
+	"outbox-relay/internal/poison"
 	"outbox-relay/internal/poll"
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/sink"
 )
 
 func poisonHalt() *HaltError {
-	return &HaltError{Poison: &Poison{Position: trialRow, GTID: trialGTID.String(), Table: "app.o"}}
+	return &HaltError{Poison: &poison.Poison{Position: trialRow, GTID: trialGTID.String(), Table: "app.o"}}
 }
 
 func (s *idleSession) purgeThrough(last int64) {
@@ -120,7 +122,7 @@ func TestOnlyTheSameRequestJoinsAPendingOne(t *testing.T) {
 
 func TestAHaltThatNamesNothingCannotBeSkipped(t *testing.T) {
 	for name, h := range map[string]*HaltError{
-		"the poison has no row":   {Poison: &Poison{}},
+		"the poison has no row":   {Poison: &poison.Poison{}},
 		"no session has started":  {Source: &binlog.SourceError{GTID: trialGTID.String()}, atStart: true},
 		"the sets are empty":      {Source: &binlog.SourceError{Lost: &gtid.Set{}, Missing: &gtid.Set{}}},
 		"the GTID is invalid":     {Source: &binlog.SourceError{GTID: "?"}},
@@ -247,12 +249,12 @@ func TestOnlyARejectedRowReplacesAHaltAtALaterRow(t *testing.T) {
 	same := poisonHalt()
 	for name, c := range map[string]struct {
 		halt     *HaltError
-		rejected *Poison
+		rejected *poison.Poison
 		replaced bool
 	}{
 		"Kafka has rejected an earlier row": {poisonHalt(), poisonHalt().Poison, true},
 		"it has rejected the same row":      {same, same.Poison, false},
-		"its rejection names no row":        {poisonHalt(), &Poison{}, false},
+		"its rejection names no row":        {poisonHalt(), &poison.Poison{}, false},
 		"the source has halted":             {&HaltError{Source: errors.New("broken")}, poisonHalt().Poison, false},
 	} {
 		s := newIdleSession(t)
@@ -267,6 +269,6 @@ func TestOnlyARejectedRowReplacesAHaltAtALaterRow(t *testing.T) {
 }
 
 // abortedSink cannot commit its Kafka transaction.
-type abortedSink struct{ Transactional }
+type abortedSink struct{ sink.Transactional }
 
-func (abortedSink) Cut(*checkpoint.Checkpoint) error { return ErrSinkAborted }
+func (abortedSink) Cut(*checkpoint.Checkpoint) error { return sink.ErrAborted }

@@ -9,6 +9,7 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/poison"
 )
 
 // A checkpoint's position consists of whole transactions, but two of its lists refer to single rows after the position.
@@ -48,7 +49,7 @@ func (s *rowSkips) find(position, table, id string) *checkpoint.Skip {
 func (s *rowSkips) dropStale(id []byte, commitMicros int64) {
 	if len(*s.list.Load()) > 0 {
 		s.remove(func(skip checkpoint.Skip) bool {
-			name, _ := cutPosition(skip.Position)
+			name, _ := poison.CutPosition(skip.Position)
 			// A skip whose commit time is unknown (0) cannot be compared, and is kept.
 			return name == string(id) && skip.CommitMicros != 0 && skip.CommitMicros != commitMicros
 		})
@@ -70,7 +71,7 @@ func (s *rowSkips) remove(match func(checkpoint.Skip) bool) bool {
 // here, because session.forgetSkip removes it once the table records the failure.
 func (s *rowSkips) remainingAfter(p checkpoint.Position) (out []checkpoint.Skip) {
 	for _, skip := range *s.list.Load() {
-		name, _ := cutPosition(skip.Position)
+		name, _ := poison.CutPosition(skip.Position)
 		// Reading is true while a snapshot has rows left to read. isPolled recognizes the position of a polled row.
 		stillNeeded := p.Snapshot.Reading() || isPolled(name)
 		if id, err := gtid.Parse(name); err == nil { // a row from the binlog

@@ -11,6 +11,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/poison"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/relay"
 )
@@ -228,7 +229,7 @@ func TestSkipWaitsForRecordsInFlight(t *testing.T) {
 func TestHaltQuotesAndEscapesTheRowsText(t *testing.T) {
 	scenario(t, func(t *testing.T, g *rig) {
 		g.start()
-		g.sink.hooks.Poisoned(&relay.Poison{
+		g.sink.hooks.Poisoned(&poison.Poison{
 			Reason: "refused", Table: "app.o", ID: "\x1b[2J", Position: "snapshot:app.o:it's; x#0", Err: errors.New("no"),
 		})
 		after(0)

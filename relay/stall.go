@@ -9,8 +9,9 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/kafka/stall"
+	"outbox-relay/internal/poison"
 	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/sink"
 	"outbox-relay/relay/hold"
 )
 
@@ -51,7 +52,7 @@ type stalls struct {
 	pendingRowCounts       func() map[string]int // counts, by stalled topic, the rows that the poller leaves pending
 
 	// wrapSink sets these fields.
-	sink        stall.Sink       // reports the real sink's stalled topics; nil if that sink cannot do so
+	sink        sink.Isolator    // reports the real sink's stalled topics; nil if that sink cannot do so
 	holdingSink *holdingSink     // nil unless stalled topics are isolated
 	encoder     *retryingEncoder // encodes values with their schema; nil without Options.Encoder
 	exactlyOnce bool
@@ -59,9 +60,9 @@ type stalls struct {
 
 // stallHooks are the functions of the session that stalls calls.
 type stallHooks struct {
-	acked        func(seqs []uint64) // counts records as acknowledged
-	poisoned     func(*Poison)       // halts the relay at a poison row
-	recordLoss   func(loss.Loss)     // records a possible loss
+	acked        func(seqs []uint64)  // counts records as acknowledged
+	poisoned     func(*poison.Poison) // halts the relay at a poison row
+	recordLoss   func(loss.Loss)      // records a possible loss
 	endSession   func(cause error)
 	allowed      func() bool  // reports whether this instance may publish and save
 	lastSave     func() error // saves the session's final checkpoint, and returns the error
@@ -70,13 +71,13 @@ type stallHooks struct {
 
 // wrapSink returns the Sink that the pump must use. That is a holdingSink in front of sink if topics can be isolated,
 // and otherwise sink itself. encoder may be nil.
-func (s *stalls) wrapSink(sink Sink, encoder *retryingEncoder) Sink {
+func (s *stalls) wrapSink(out sink.Sink, encoder *retryingEncoder) sink.Sink {
 	s.encoder = encoder
-	_, s.exactlyOnce = sink.(Transactional)
+	_, s.exactlyOnce = out.(sink.Transactional)
 
-	topics, ok := sink.(isolatingSink)
+	topics, ok := out.(isolatingSink)
 	if !ok {
-		return sink
+		return out
 	}
 
 	s.sink = topics.Isolator()
@@ -84,10 +85,10 @@ func (s *stalls) wrapSink(sink Sink, encoder *retryingEncoder) Sink {
 
 	// With exactly-once delivery, a Kafka transaction commits for all topics or for none, so no topic can be isolated.
 	if s.opts.Isolation == nil || s.exactlyOnce {
-		return sink
+		return out
 	}
 
-	s.holdingSink = newHoldingSink(s, sink)
+	s.holdingSink = newHoldingSink(s, out)
 	if encoder != nil && s.opts.Isolation.Encoder != nil {
 		// With a second encoder for held records, a record can also wait in the spool for an unavailable schema.
 		encoder.holding = s.holdingSink
@@ -123,7 +124,7 @@ func (s *stalls) close() {
 
 // shareSpool returns the binlog reader's hooks, changed so that the reader and the held rows share one limit on disk
 // space. If a large transaction does not fit beside the held rows, the reader waits until their space is free.
-func (s *stalls) shareSpool(hooks SourceHooks) SourceHooks {
+func (s *stalls) shareSpool(hooks binlog.Hooks) binlog.Hooks {
 	if h := s.holdingSink; h != nil {
 		// The reader may start to read the binlog only while Allowed is true. Refused is true from the moment that a
 		// transaction did not fit until the held rows use no more disk space.
@@ -155,7 +156,7 @@ func (s *stalls) ackHeldRecords(seqs []uint64) []uint64 {
 
 // notePoisonHalt is called when the sink has halted a partition at the poison row p. It decides whether held records
 // may still be released.
-func (s *stalls) notePoisonHalt(p *Poison) {
+func (s *stalls) notePoisonHalt(p *poison.Poison) {
 	if s.holdingSink == nil {
 		return
 	}
@@ -172,7 +173,7 @@ func (s *stalls) notePoisonHalt(p *Poison) {
 
 // drain waits until Kafka has acknowledged all records, including the held records. Unless waitForStalled is set, it
 // returns an error instead of waiting for isolated topics.
-func (s *stalls) drain(ctx context.Context, sink Sink, waitForStalled bool) error {
+func (s *stalls) drain(ctx context.Context, sink sink.Sink, waitForStalled bool) error {
 	if s.holdingSink == nil {
 		return sink.Drain(ctx)
 	}
@@ -181,7 +182,7 @@ func (s *stalls) drain(ctx context.Context, sink Sink, waitForStalled bool) erro
 
 // addWaitsToStats adds to stats the waits that the real sink cannot report: held records, unavailable schemas, and a
 // stall from before this session. It is safe for concurrent use.
-func (s *stalls) addWaitsToStats(stats *SinkStats) {
+func (s *stalls) addWaitsToStats(stats *sink.Stats) {
 	if s.holdingSink != nil {
 		s.holdingSink.addWaitsToStats(stats)
 	}

@@ -7,7 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"outbox-relay/internal/kafka/stall"
+	"outbox-relay/internal/poison"
+	"outbox-relay/internal/sink"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/spool"
@@ -40,7 +41,7 @@ type Isolation struct {
 	DeadLetterTopics []string
 	// Encoder is a second instance of Options.Encoder, for the held records whose schema was unavailable. An Encoder
 	// serves only one goroutine, and the pump uses the first instance.
-	Encoder Encoder
+	Encoder sink.Encoder
 	// Router is a second instance of Options.Router. The marker routes rows with it to find out again which rows failed.
 	// It may be nil.
 	Router *router.Router
@@ -55,7 +56,7 @@ func (o *Options) rulesFingerprint() string {
 }
 
 // isolatingSink is a Sink that can report its stalled topics and hand back their records.
-type isolatingSink interface{ Isolator() stall.Sink }
+type isolatingSink interface{ Isolator() sink.Isolator }
 
 const (
 	// stallCheckInterval is how often the sink's stalls are checked while there are any. It also limits how long the pump
@@ -74,7 +75,7 @@ const (
 )
 
 // noPoison is the poison argument for a record that nothing has rejected.
-var noPoison *Poison
+var noPoison *poison.Poison
 
 var (
 	errNoRoom         = errors.New("no room")
@@ -86,7 +87,7 @@ var (
 // each record to the embedded real sink, unless the record must wait in the spool. Both copy the record, so the pump
 // can reuse its own.
 type holdingSink struct {
-	Sink
+	sink.Sink
 
 	stalls      *stalls         // the owner, which connects h to the session
 	held        *hold.Ledger    // counts held and released records until Kafka acknowledges them
@@ -106,7 +107,7 @@ type holdingSink struct {
 	wakeEncoder  chan struct{}
 }
 
-func newHoldingSink(s *stalls, sink Sink) *holdingSink {
+func newHoldingSink(s *stalls, sink sink.Sink) *holdingSink {
 	o := s.opts.Isolation
 	expired, cancel := context.WithCancel(context.Background())
 	cancel()
@@ -128,17 +129,10 @@ func newHoldingSink(s *stalls, sink Sink) *holdingSink {
 // rowTopic returns the topic that the record's row was routed to. For a dead letter, that is the row's original topic,
 // or "" if the row has no valid topic.
 func rowTopic(rec *router.Record) string {
-	if info, ok := ReadDeadLetter(rec); ok {
-		return validTopicOrEmpty(info.Topic)
+	if info, ok := poison.ReadDeadLetter(rec); ok {
+		return poison.ValidTopicOrEmpty(info.Topic)
 	}
 	return rec.Topic
-}
-
-func validTopicOrEmpty(name string) string {
-	if router.CheckTopic([]byte(name)) != nil {
-		return ""
-	}
-	return name
 }
 
 // Publish implements Sink. If rec.Subject is still set, the value has not been encoded with its schema yet, and the
@@ -149,13 +143,13 @@ func (h *holdingSink) Publish(ctx context.Context, rec *router.Record, seq uint6
 
 // Refuse implements Sink. rec cannot be published, but is queued nevertheless, so that the poison policy applies to it
 // after the earlier records of its key. If there are none, the real sink returns poison as the error.
-func (h *holdingSink) Refuse(ctx context.Context, rec *router.Record, seq uint64, poison *Poison) error {
+func (h *holdingSink) Refuse(ctx context.Context, rec *router.Record, seq uint64, poison *poison.Poison) error {
 	return h.submit(ctx, rec, seq, poison)
 }
 
 // submit blocks until rec is in the spool or in the real sink, or until ctx ends. poison is noPoison for a valid
 // record.
-func (h *holdingSink) submit(ctx context.Context, rec *router.Record, seq uint64, poison *Poison) error {
+func (h *holdingSink) submit(ctx context.Context, rec *router.Record, seq uint64, poison *poison.Poison) error {
 	// Nearly every record is accepted by this first attempt, which does not block and so needs no timer.
 	err := h.holdOrEnqueue(h.canceledCtx, rec, seq, poison)
 	for errors.Is(err, errNoRoom) && ctx.Err() == nil {
@@ -179,7 +173,7 @@ func (h *holdingSink) submit(ctx context.Context, rec *router.Record, seq uint64
 
 // holdOrEnqueue puts a record in the spool if the record must wait, and otherwise passes it to the real sink. It
 // returns errNoRoom if the spool is full, or if the real sink stays full until ctx ends.
-func (h *holdingSink) holdOrEnqueue(ctx context.Context, rec *router.Record, seq uint64, poison *Poison) error {
+func (h *holdingSink) holdOrEnqueue(ctx context.Context, rec *router.Record, seq uint64, poison *poison.Poison) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 
@@ -200,7 +194,7 @@ func (h *holdingSink) holdOrEnqueue(ctx context.Context, rec *router.Record, seq
 }
 
 // holdLocked puts a record in the spool, or returns errNoRoom.
-func (h *holdingSink) holdLocked(rec *router.Record, seq uint64, poison *Poison) error {
+func (h *holdingSink) holdLocked(rec *router.Record, seq uint64, poison *poison.Poison) error {
 	r := hold.Record{Record: rec, Seq: seq}
 	if poison != nil {
 		r.Refusal = marshalPoison(poison)
@@ -232,7 +226,7 @@ func (h *holdingSink) lastEnqueueIs(state enqueueState) bool {
 }
 
 // enqueueLocked passes a record to the real sink. It returns errNoRoom if the sink stays full until ctx ends.
-func (h *holdingSink) enqueueLocked(ctx context.Context, rec *router.Record, seq uint64, poison *Poison) (err error) {
+func (h *holdingSink) enqueueLocked(ctx context.Context, rec *router.Record, seq uint64, poison *poison.Poison) (err error) {
 	if poison != nil {
 		err = h.Sink.Refuse(ctx, rec, seq, poison)
 	} else {
@@ -354,7 +348,7 @@ func (h *holdingSink) encodeAndReleaseNext(ctx context.Context) (released bool) 
 		err = h.stalls.opts.Isolation.Encoder.Encode(ctx, next.Record.Record)
 	}
 	// Any error other than a poison row is transient, such as a Schema Registry that does not respond.
-	if isTransientEncodeError(err) {
+	if sink.IsTransientEncodeError(err) {
 		if ctx.Err() == nil {
 			h.awaitSchema(next.Record.Record, err)
 		}
@@ -363,8 +357,8 @@ func (h *holdingSink) encodeAndReleaseNext(ctx context.Context) (released bool) 
 
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if poison, ok := errors.AsType[*router.Poison](err); ok {
-		return h.releaseLocked(next, poisonFromRouter(poison))
+	if bad, ok := errors.AsType[*router.Poison](err); ok {
+		return h.releaseLocked(next, poison.FromRouter(bad))
 	}
 	return h.releaseLocked(next, noPoison)
 }
@@ -412,17 +406,17 @@ func (h *holdingSink) nextToReleaseLocked(queues queueSet) *hold.Next {
 // Holder.Release removes the record from its queue only if the callback returns nil. If the partition has stalled
 // again, or earlier records have returned to the queue, Holder.Release skips the callback. The result is then true
 // although the record is still held.
-func (h *holdingSink) releaseLocked(next *hold.Next, poison *Poison) bool {
+func (h *holdingSink) releaseLocked(next *hold.Next, bad *poison.Poison) bool {
 	err := h.holder.Release(next, func(r hold.Record) error {
 		if r.Refusal != nil { // the record was already known to be poison when it was spooled
-			poison = unmarshalPoison(r.Refusal)
+			bad = unmarshalPoison(r.Refusal)
 		}
 
 		// The loop repeats if the policy replaces the record with a dead letter, which the sink may reject too.
 		rec := r.Record
 		for {
-			err := h.enqueueLocked(h.canceledCtx, rec, r.Seq, poison)
-			rejected, ok := errors.AsType[*Poison](err)
+			err := h.enqueueLocked(h.canceledCtx, rec, r.Seq, bad)
+			rejected, ok := errors.AsType[*poison.Poison](err)
 			if !ok {
 				return err
 			}
@@ -439,7 +433,7 @@ func (h *holdingSink) releaseLocked(next *hold.Next, poison *Poison) bool {
 				h.stalls.hooks.poisoned(rejected)
 				return errReleasedPoison
 			}
-			poison = noPoison // rec is the dead letter, which is published like a valid record
+			bad = noPoison // rec is the dead letter, which is published like a valid record
 		}
 	})
 	return err == nil

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 
+	"outbox-relay/internal/poison"
 	"outbox-relay/router"
 )
 
@@ -32,7 +33,7 @@ type spooledPoison struct {
 // safe: such a Poison comes from a check that the sink applies to every topic, so the sink rejects the record again
 // when the record is released.
 func marshalPoison(err error) []byte {
-	poison, isPoison := errors.AsType[*Poison](err)
+	poison, isPoison := errors.AsType[*poison.Poison](err)
 	routed, hasRouterCause := errors.AsType[*router.Poison](err)
 	if !isPoison || !hasRouterCause {
 		return nil
@@ -52,7 +53,7 @@ func marshalPoison(err error) []byte {
 }
 
 // unmarshalPoison decodes a result of marshalPoison.
-func unmarshalPoison(b []byte) *Poison {
+func unmarshalPoison(b []byte) *poison.Poison {
 	var r spooledPoison
 	_ = json.Unmarshal(b, &r) // cannot fail, because the spool has checked that the bytes are intact
 
@@ -63,7 +64,7 @@ func unmarshalPoison(b []byte) *Poison {
 		r.Routed.Err = errors.New(r.Cause)
 	}
 
-	poison := poisonFromRouter(&r.Routed)
+	poison := poison.FromRouter(&r.Routed)
 	poison.Size = r.Size
 	return poison
 }

@@ -8,19 +8,19 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/kafka/stall"
 	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/sink"
 	"outbox-relay/relay/hold"
 )
 
 // stalledSink reports its topics as stalled.
 type stalledSink struct {
-	stall.Sink
+	sink.Isolator
 
-	topics []stall.Topic
+	topics []sink.StalledTopic
 }
 
-func (s stalledSink) Stalls() []stall.Topic { return s.topics }
+func (s stalledSink) Stalls() []sink.StalledTopic { return s.topics }
 
 func connectedSource() binlog.Status {
 	return binlog.Status{Connected: true, Login: mysqlconn.Login{Address: "db1:3306"}}
@@ -28,9 +28,9 @@ func connectedSource() binlog.Status {
 
 // While no broker responds, rows stay in flight and never reach the spool.
 func TestRowsInFlightCanBeTheOnlyCopy(t *testing.T) {
-	down := []stall.Topic{{Name: "orders", Records: 1}}
+	down := []sink.StalledTopic{{Name: "orders", Records: 1}}
 	for name, c := range map[string]struct {
-		stalled  []stall.Topic
+		stalled  []sink.StalledTopic
 		purged   *gtid.Set
 		snapshot bool
 		want     error

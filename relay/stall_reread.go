@@ -8,8 +8,10 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/poison"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/sink"
 	"outbox-relay/relay/hold"
 	"outbox-relay/router"
 )
@@ -66,7 +68,7 @@ func (l *loader) dropOutdatedStall(c *checkpoint.Checkpoint) {
 // addLoadedStallToStats reports a stall in stats until the position has advanced past the rows that were waiting when
 // the loaded checkpoint was saved. The sink notices the stall only after the new session has read those rows again, and
 // until then the relay would wrongly appear to be ready.
-func (s *stalls) addLoadedStallToStats(stats *SinkStats) {
+func (s *stalls) addLoadedStallToStats(stats *sink.Stats) {
 	stalled := s.loadedStall
 	// Waiting lists the topics that had waiting rows when the checkpoint was saved.
 	if stalled == nil || len(stalled.Waiting) == 0 {
@@ -79,7 +81,7 @@ func (s *stalls) addLoadedStallToStats(stats *SinkStats) {
 	// commit is later than every commit that the earlier session read (LatestMicros).
 	p := s.held.Position()
 	if len(stats.Stalled) == 0 && !p.Set.ContainsSet(stalled.Through) && p.LastCommitMicros <= stalled.LatestMicros {
-		stats.addStall(problem.New(problem.TopicStalled,
+		stats.AddStall(problem.New(problem.TopicStalled,
 			"the rows that were waiting for stalled topics are not all published yet"))
 	}
 }
@@ -152,8 +154,8 @@ func (r *rereadFilter) beginTransaction(tx *binlog.Transaction) *rereadFilter {
 // topic, but this row was no longer waiting by then. name is the text of the transaction's GTID, and row is the row's
 // number in the transaction.
 func (r *rereadFilter) omitIfPublished(topic string, err error, publishedBeforeSkip bool, name []byte, row int) bool {
-	if poison, ok := errors.AsType[*router.Poison](err); ok {
-		topic = validTopicOrEmpty(poison.Topic) // during the stall, the row's dead letter was counted under this topic
+	if bad, ok := errors.AsType[*router.Poison](err); ok {
+		topic = poison.ValidTopicOrEmpty(bad.Topic) // during the stall, the row's dead letter was counted under this topic
 	}
 
 	// Published is true if the earlier session published this transaction's rows for the topic. It covers only whole

@@ -12,6 +12,7 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/permit"
+	"outbox-relay/internal/poison"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay/hold"
 	"outbox-relay/router"
@@ -30,9 +31,6 @@ import (
 //
 // Poll mode has no position, so it stores no skip. Its new session scans the tables once, and marks the topic's rows as
 // failed.
-
-// reasonTopicSkipped is the poison reason of a valid row that was waiting for a topic which the operator skipped.
-const reasonTopicSkipped = "topic_skipped"
 
 // SkipTopic discards the rows that are waiting for a stalled topic. If deadLetter is set, it sends them to their
 // dead-letter topic instead. Later rows for the topic are not affected, and wait again. permit, which may be nil, lists
@@ -62,7 +60,7 @@ func (r *Relay) SkipTopic(
 	if deadLetter {
 		var err error
 		// Each rule has its own dead-letter topic, so check the topic of a waiting row's rule.
-		row := &Poison{Err: &router.Poison{Rule: s.stalls.waitingRowRule(topic)}}
+		row := &poison.Poison{Err: &router.Poison{Rule: s.stalls.waitingRowRule(topic)}}
 		if warning, err = r.opts.checkDeadLetter(ctx, row); err != nil {
 			return "", err
 		}
@@ -343,7 +341,7 @@ func (l *loader) completeTopicSkip(s *session) {
 		return
 	}
 
-	s.metrics.skips.WithLabelValues(reasonTopicSkipped).Inc()
+	s.metrics.skips.WithLabelValues(poison.ReasonTopicSkipped).Inc()
 	if r.permit != nil {
 		// fix publishes these rows from their table, so the relay must not log them as discarded.
 		for _, row := range r.permit.Rows.In(permit.Corrected, permit.AlreadyPublished) {
@@ -377,10 +375,10 @@ func (e topicSkippedError) Unwrap() error { return e.error }
 
 // topicSkipPoison returns a Poison for the pump's current row, which is valid but covered by skip. The code that
 // handles poison rows then discards the row or makes a dead letter of it.
-func topicSkipPoison(c *currentRow, skip *checkpoint.TopicSkip) *Poison {
+func topicSkipPoison(c *currentRow, skip *checkpoint.TopicSkip) *poison.Poison {
 	rec := &c.rec
-	refused := poisonFromRouter(&router.Poison{
-		Reason: reasonTopicSkipped, Detail: "the operator gave up the rows that were waiting for topic " + rec.Topic,
+	refused := poison.FromRouter(&router.Poison{
+		Reason: poison.ReasonTopicSkipped, Detail: "the operator gave up the rows that were waiting for topic " + rec.Topic,
 		Table: rec.Table, Rule: int(rec.Rule), ID: string(rec.ID), Topic: rec.Topic, Subject: rec.Subject,
 		Position: c.position(),
 	})

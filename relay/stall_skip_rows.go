@@ -5,14 +5,14 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strconv"
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/cleanup/afterpublish"
-	"outbox-relay/internal/kafka/stall"
+	"outbox-relay/internal/poison"
+	"outbox-relay/internal/sink"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay/hold"
 	"outbox-relay/router"
@@ -35,7 +35,7 @@ import (
 type topicSkips struct {
 	stored             []checkpoint.TopicSkip // from the loaded checkpoint
 	pollRequest        *topicSkipRequest      // in poll mode, covers every row of its topic until the request is finished
-	sink               stall.Sink             // computes a record's partition; may be nil
+	sink               sink.Isolator          // computes a record's partition; may be nil
 	checkCanMarkFailed func() error           // returns an error if the current polled row cannot be marked as failed
 }
 
@@ -108,21 +108,12 @@ func (s *topicSkips) remainingAfter(p checkpoint.Position) (out []checkpoint.Top
 // all partitions.
 const unknownPartition = -1
 
-// parseRowPosition splits a position of the form GTID#n. It returns false for a row from a snapshot or from polling,
-// whose position has no GTID.
-func parseRowPosition(position string) (id gtid.GTID, n int, ok bool) {
-	name, row := cutPosition(position)
-	id, err := gtid.Parse(name)
-	n, _ = strconv.Atoi(row)
-	return id, n, err == nil
-}
-
 // isAtOrAfterAny reports whether row n of the transaction id is at or after any of the positions. It compares only
 // GTIDs with the same UUID and tag, because after a failover the new server may have transactions of different UUIDs in
 // another order. That is why First has a list of positions for each partition.
 func isAtOrAfterAny(positions []string, id gtid.GTID, n int) bool {
 	return slices.ContainsFunc(positions, func(position string) bool {
-		first, row, _ := parseRowPosition(position)
+		first, row, _ := poison.ParsePosition(position)
 		sameSequence := first.UUID == id.UUID && first.Tag == id.Tag
 		earlierRowOfFirst := first == id && n < row
 		return sameSequence && first.Number <= id.Number && !earlierRowOfFirst
@@ -132,7 +123,7 @@ func isAtOrAfterAny(positions []string, id gtid.GTID, n int) bool {
 // extendSkipFrom makes a skip cover the row at position, and the later rows of the same partition. It does nothing if
 // First already covers that row, or if the position has no GTID.
 func extendSkipFrom(skip *checkpoint.TopicSkip, partition int32, position string) {
-	if id, n, ok := parseRowPosition(position); ok && !isAtOrAfterAny(skip.First[partition], id, n) {
+	if id, n, ok := poison.ParsePosition(position); ok && !isAtOrAfterAny(skip.First[partition], id, n) {
 		first := map[int32][]string{} // a copy, because earlier checkpoints share the old map
 		maps.Copy(first, skip.First)
 		first[partition] = append(slices.Clip(first[partition]), position)
@@ -148,8 +139,8 @@ func extendSkipToUnread(skip *checkpoint.TopicSkip, b checkpoint.Begun) {
 // extendSkipToRecord makes a skip cover the row of an unacknowledged record, if that row was routed to the skip's
 // topic. The record may be the row's dead letter. A dead letter's own partition is in another topic, so its row counts
 // under unknownPartition.
-func extendSkipToRecord(skip *checkpoint.TopicSkip, sink stall.Sink, rec *router.Record) {
-	if info, ok := ReadDeadLetter(rec); ok && info.Topic == skip.Topic {
+func extendSkipToRecord(skip *checkpoint.TopicSkip, sink sink.Isolator, rec *router.Record) {
+	if info, ok := poison.ReadDeadLetter(rec); ok && info.Topic == skip.Topic {
 		extendSkipFrom(skip, unknownPartition, info.Position)
 	}
 
@@ -230,7 +221,7 @@ func (s *stalls) newFailureClassifier(
 		// The origin has no commit time on purpose. Another server may report a later time for the same transaction. The skip
 		// would then not match, and the marker would treat a discarded row as published.
 		if skip, _ := skips.findAndCount(&rec, &origin{id: tx.GTID}, row.Number); skip != nil {
-			return reasonTopicSkipped, nil
+			return poison.ReasonTopicSkipped, nil
 		}
 		return "", nil
 	}

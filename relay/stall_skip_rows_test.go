@@ -9,13 +9,14 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/kafka/stall"
+	"outbox-relay/internal/poison"
+	"outbox-relay/internal/sink"
 	"outbox-relay/relay/hold"
 	"outbox-relay/router"
 )
 
 // digitSink takes a key for the number of its partition.
-type digitSink struct{ stall.Sink }
+type digitSink struct{ sink.Isolator }
 
 func (digitSink) PartitionOf(rec *router.Record, _ int32) int32 { return int32(rec.Key[0] - '0') }
 
@@ -71,7 +72,7 @@ func TestASkipCoversOnlyTheRowsThatWereWaiting(t *testing.T) {
 			}
 			if c.letter != "" {
 				extendSkipToRecord(&skip, digitSink{},
-					newDeadLetter(record(c.letter), &Poison{Reason: "r"}, "dead", "n", time.Now()))
+					poison.NewDeadLetter(record(c.letter), &poison.Poison{Reason: "r"}, "dead", "n", time.Now()))
 			}
 			c.stored.GTIDSet = readThrough(10)
 			extendSkipToDuplicates(&skip, &c.stored)
@@ -79,7 +80,7 @@ func TestASkipCoversOnlyTheRowsThatWereWaiting(t *testing.T) {
 			check := func(rows string, wantCovered, wantSpared bool) {
 				for row := range strings.FieldsSeq(rows) {
 					rec := record(row)
-					id, n, _ := parseRowPosition(string(rec.Headers[0].Value))
+					id, n, _ := poison.ParsePosition(string(rec.Headers[0].Value))
 					found, spared := skips.findAndCount(rec, &origin{id: id}, n)
 					if (found != nil) != wantCovered || spared != wantSpared {
 						t.Errorf("row %s: covered %t, spared %t", row, found != nil, spared)

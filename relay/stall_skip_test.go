@@ -14,6 +14,7 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/permit"
+	"outbox-relay/internal/poison"
 	"outbox-relay/internal/poll"
 	"outbox-relay/router"
 )
@@ -165,7 +166,7 @@ func TestOtherTopicsAndServersDoNotWidenASkip(t *testing.T) {
 	skip := checkpoint.TopicSkip{Topic: "orders", Partitions: 1, Listed: readThrough(20)}
 
 	for _, rec := range []*router.Record{
-		at("other", server+":1#0"), newDeadLetter(at("other", server+":2#0"), &Poison{Reason: "r"}, "dead", "n", time.Now()),
+		at("other", server+":1#0"), poison.NewDeadLetter(at("other", server+":2#0"), &poison.Poison{Reason: "r"}, "dead", "n", time.Now()),
 		at("orders", "snapshot:app.o:1#0"), at("orders", trialRow), at("orders", server+":12#0"),
 	} {
 		extendSkipToRecord(&skip, digitSink{}, rec)
@@ -177,7 +178,7 @@ func TestOtherTopicsAndServersDoNotWidenASkip(t *testing.T) {
 	}
 
 	for _, other := range []string{gtid.UUID{0x0b, 15: 1}.String() + ":12#0", server + ":tag:12#0"} {
-		if id, n, ok := parseRowPosition(other); !ok || isAtOrAfterAny(skip.First[0], id, n) {
+		if id, n, ok := poison.ParsePosition(other); !ok || isAtOrAfterAny(skip.First[0], id, n) {
 			t.Errorf("the skip covers %s", other)
 		}
 	}
@@ -222,16 +223,16 @@ func TestAPurgeAllowsARestartOnceNoRowWaits(t *testing.T) {
 }
 
 func TestASpooledPoisonRowIsDiscardedOnlyByItsPolicy(t *testing.T) {
-	for action, want := range map[PoisonAction]struct {
+	for action, want := range map[poison.Action]struct {
 		waits, halts bool
 		sent         string
 	}{
-		HaltAtPoison:     {true, true, "in its turn"},
-		SkipPoison:       {false, false, "in its turn"},
-		DeadLetterPoison: {true, false, "in its turn, k"},
+		poison.Halt:       {true, true, "in its turn"},
+		poison.Skip:       {false, false, "in its turn"},
+		poison.DeadLetter: {true, false, "in its turn, k"},
 	} {
 		s := newIdleSession(t)
-		s.opts.PoisonPolicy = func(int) PoisonPolicy { return PoisonPolicy{Action: action, Topic: "dead"} }
+		s.opts.PoisonPolicy = func(int) poison.Policy { return poison.Policy{Action: action, Topic: "dead"} }
 		s.spool(t, 100).topics = nil
 		h := s.stalls.holdingSink
 		h.refreshStalls()

@@ -10,8 +10,9 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"outbox-relay/internal/kafka/stall"
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/sink"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/support/spool"
 	"outbox-relay/relay/hold"
@@ -24,34 +25,6 @@ import (
 // with exactly-once delivery, or while no broker responds. In poll mode, most waiting rows stay in their tables, so the
 // room in the spool does not matter.
 
-// StallStatus describes the topics whose rows are waiting.
-type StallStatus struct {
-	Topics []StalledTopic `json:"topics"` // sorted so that the longest wait is first
-	// OthersFlow reports whether the other topics are being published. If they are not, Blocked has the reason.
-	OthersFlow bool   `json:"others_flow"`
-	Blocked    string `json:"blocked,omitempty"`
-	// MarkingWaits reports whether after_publish waits for the stall to end, even for the rows of other topics.
-	MarkingWaits bool `json:"marking_waits,omitempty"`
-	// RoomBytes is how much more the spool can take before the other topics stop. It is nil if the topics cannot be
-	// isolated, and in poll mode.
-	RoomBytes *int64 `json:"room_bytes,omitempty"`
-	// HeadroomSeconds is how long the source will keep the binlog of the waiting rows, or nil if that is unknown.
-	HeadroomSeconds *float64 `json:"binlog_headroom_seconds,omitempty"`
-}
-
-// StalledTopic is a topic whose rows are waiting.
-type StalledTopic struct {
-	Topic         string  `json:"topic"`
-	Partitions    []int32 `json:"partitions,omitempty"` // the stalled partitions; empty if all are stalled
-	Rows          int     `json:"rows"`                 // the rows that have been read and are waiting
-	OldestSeconds float64 `json:"oldest_seconds"`
-	// Recovered is set if the stall has ended, and the waiting rows are still being published.
-	Recovered bool `json:"recovered,omitempty"`
-	// SkipCommand is the command that discards the waiting rows. It is empty if they cannot be skipped, or if a broker and
-	// not the topic is the cause.
-	SkipCommand string `json:"skip_command,omitempty"`
-}
-
 // waitingTopics returns the topics that are stalled or have held rows. A session that cannot isolate topics gets them
 // from the real sink, if that sink can report stalls. It is safe for concurrent use.
 func (s *stalls) waitingTopics() map[string]hold.TopicReport {
@@ -60,7 +33,7 @@ func (s *stalls) waitingTopics() map[string]hold.TopicReport {
 		maps.Copy(topics, s.holdingSink.report.Load().Topics)
 	} else if s.sink != nil {
 		for _, t := range s.sink.Stalls() {
-			topics[t.Name] = hold.TopicReport{Topic: t, Stalled: true}
+			topics[t.Name] = hold.TopicReport{StalledTopic: t, Stalled: true}
 		}
 	}
 
@@ -69,7 +42,7 @@ func (s *stalls) waitingTopics() map[string]hold.TopicReport {
 	// is the cause, and not a broker. With both set, the status offers to skip the topic.
 	if w := s.encoder.waiting(); w != nil {
 		t := topics[w.topic]
-		t.Topic = stall.Topic{
+		t.StalledTopic = sink.StalledTopic{
 			Name: w.topic, Rejected: true, Records: t.Records + 1,
 			Oldest: cmp.Or(t.Oldest, w.since), OldestRow: cmp.Or(t.OldestRow, w.row),
 		}
@@ -91,7 +64,7 @@ func (s *stalls) waitingTopics() map[string]hold.TopicReport {
 
 // addWaitsToStats adds the held records, and the topics whose schema is unavailable, to stats. It is safe for
 // concurrent use.
-func (h *holdingSink) addWaitsToStats(stats *SinkStats) {
+func (h *holdingSink) addWaitsToStats(stats *sink.Stats) {
 	report := h.report.Load()
 	stats.Records += report.Spooled
 	// The age of the oldest held record comes from h.held. While h.held has any record, stats counts at least one,
@@ -102,7 +75,7 @@ func (h *holdingSink) addWaitsToStats(stats *SinkStats) {
 
 	for _, name := range slices.Sorted(maps.Keys(report.Topics)) {
 		if t := report.Topics[name]; t.SchemaErr != nil {
-			stats.awaitSchema(name, t.SchemaSince, t.SchemaErr)
+			stats.AddSchemaWait(name, t.SchemaSince, t.SchemaErr)
 		}
 	}
 }
@@ -131,7 +104,7 @@ func (s *stalls) bufferFull(oldest time.Duration) bool {
 // addToStatus sets st.Stall if any topic has waiting rows, and adds the related problems and warnings to found.
 // bufferIsFull is true if the pump is waiting for room in the in-flight buffer. The caller must already have filled in
 // the parts of st that describe the source, the lag, a halt, a pause and a snapshot.
-func (s *stalls) addToStatus(st *Status, bufferIsFull bool, found *problemCollector) {
+func (s *stalls) addToStatus(st *status.Status, bufferIsFull bool, found *problemCollector) {
 	topics := s.waitingTopics()
 	if len(topics) == 0 {
 		return
@@ -142,10 +115,10 @@ func (s *stalls) addToStatus(st *Status, bufferIsFull bool, found *problemCollec
 	purgedErr := found.purgedRowsErr
 	found.waitingTopics = topics
 
-	summary := &StallStatus{}
+	summary := &status.Stall{}
 	kafkaIsUp := false
 	for name, t := range topics {
-		one := StalledTopic{Topic: name, Partitions: t.Partitions, Rows: t.Records, Recovered: !t.Stalled}
+		one := status.StalledTopic{Topic: name, Partitions: t.Partitions, Rows: t.Records, Recovered: !t.Stalled}
 		if !t.Oldest.IsZero() {
 			one.OldestSeconds = max(time.Since(t.Oldest), 0).Seconds()
 		}
@@ -163,7 +136,7 @@ func (s *stalls) addToStatus(st *Status, bufferIsFull bool, found *problemCollec
 		kafkaIsUp = kafkaIsUp || t.Isolated || t.SchemaErr != nil || !t.Stalled
 	}
 
-	slices.SortFunc(summary.Topics, func(a, b StalledTopic) int {
+	slices.SortFunc(summary.Topics, func(a, b status.StalledTopic) int {
 		return cmp.Or(topics[a.Topic].Oldest.Compare(topics[b.Topic].Oldest), cmp.Compare(a.Topic, b.Topic))
 	})
 
@@ -206,7 +179,7 @@ func (s *stalls) addToStatus(st *Status, bufferIsFull bool, found *problemCollec
 // describeOtherTopics returns a phrase about the topics that are not stalled. It says that they are being published
 // only if Kafka has acknowledged a record since the newest stall began. If they are merely idle, it returns "".
 // summary.Topics must be sorted and not empty, so that its last element is the newest stall.
-func describeOtherTopics(summary *StallStatus, lastAck time.Time) string {
+func describeOtherTopics(summary *status.Stall, lastAck time.Time) string {
 	switch {
 	case summary.OthersFlow && time.Since(lastAck).Seconds() < summary.Topics[len(summary.Topics)-1].OldestSeconds:
 		return "the other topics are still being published"
@@ -229,7 +202,7 @@ func describeOtherTopics(summary *StallStatus, lastAck time.Time) string {
 //  5. There has been no progress for a long time, and the cause is unknown.
 //
 // For example, if Kafka is down, the in-flight buffer fills up too, but the reason is "no broker responds".
-func (s *stalls) whyBlocked(st *Status, kafkaIsUp, bufferIsFull bool) problem.Problem {
+func (s *stalls) whyBlocked(st *status.Status, kafkaIsUp, bufferIsFull bool) problem.Problem {
 	var spoolErr error
 	if s.holdingSink != nil {
 		spoolErr = s.holdingSink.lastEnqueue.Load().cause
@@ -282,7 +255,7 @@ func spoolProblem(err error) problem.Problem {
 }
 
 // stallCollector exports Status.Stall as Prometheus metrics.
-type stallCollector struct{ status func() Status }
+type stallCollector struct{ status func() status.Status }
 
 var (
 	stalledRowsDesc = prometheus.NewDesc("outbox_relay_stalled_rows",
@@ -309,7 +282,7 @@ func (c stallCollector) Collect(ch chan<- prometheus.Metric) {
 		ch <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, value, labels...)
 	}
 
-	summary := cmp.Or(c.status().Stall, &StallStatus{OthersFlow: true})
+	summary := cmp.Or(c.status().Stall, &status.Stall{OthersFlow: true})
 	blocks := 1.0
 	if summary.OthersFlow {
 		blocks = 0

@@ -7,136 +7,13 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/cleanup"
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/sink"
+	"outbox-relay/internal/status"
 )
 
-// Status is the state of a relay. It is the body of /status, and /readyz and the gauges are derived from it.
-type Status struct {
-	Name     string `json:"name"`
-	Instance string `json:"instance"`
-	Role     Role   `json:"role"`
-	Ready    bool   `json:"ready"`
-	// Version is that of the running program. The HTTP server fills it in.
-	Version string `json:"version,omitempty"`
-	// Problems has everything that needs an operator, each cause once. It is nil, and not empty, while none is known
-	// but Checking is not empty.
-	Problems []problem.Problem `json:"problems"`
-	// Checking has the codes of the problems that the relay is still checking for, which Problems may therefore omit.
-	Checking []problem.Code `json:"checking,omitempty"`
-
-	Cause      Cause            `json:"cause,omitempty"`  // the kind of Reason
-	Reason     string           `json:"reason,omitempty"` // why it is not ready, a sentence
-	StartedAt  time.Time        `json:"started_at"`
-	LagSeconds float64          `json:"lag_seconds"`
-	CaughtUp   bool             `json:"caught_up"`
-	Snapshot   *SnapshotStatus  `json:"snapshot,omitempty"` // nil unless a snapshot is being read
-	Source     SourceStatus     `json:"source"`
-	Sink       SinkStatus       `json:"sink"`
-	Checkpoint CheckpointStatus `json:"checkpoint"`
-	Halted     string           `json:"halted,omitempty"`
-	HaltReason string           `json:"halt_reason,omitempty"`
-	LastError  string           `json:"last_error,omitempty"` // the most serious current or recent error
-	// PurgeNear warns that the source may soon purge binlogs that a restart needs, and says what to do. It does not
-	// affect readiness.
-	PurgeNear   string    `json:"purge_near,omitempty"`
-	LeaseHeld   bool      `json:"lease_held"`
-	LeaseErr    string    `json:"lease_error,omitempty"`
-	LastAckedAt time.Time `json:"last_acknowledged_at,omitzero"`
-	PausedSince time.Time `json:"paused_since,omitzero"` // zero unless paused
-
-	// LeaseExpiredAt is set while Role is active but the lease is not held, if a standby could have taken over since.
-	LeaseExpiredAt time.Time `json:"lease_expired_at,omitzero"`
-
-	// Halt has the parts of Halted as fields.
-	Halt *HaltStatus `json:"halt,omitempty"`
-	// Warnings repeats some of the problems as text; see problem.Warnings.
-	Warnings []string `json:"warnings,omitempty"`
-	// PossibleLosses has the details of those Problems that are possible losses.
-	PossibleLosses []PossibleLoss `json:"possible_losses,omitempty"`
-	// UpdatedRows has the details of those Problems that are about updated rows.
-	UpdatedRows []UpdatedRows `json:"updated_rows,omitempty"`
-	// Audit is nil unless the relay is active and audits.
-	Audit *AuditStatus `json:"audit,omitempty"`
-	// Stall describes the topics whose rows are waiting; nil if there are none.
-	Stall *StallStatus `json:"stall,omitempty"`
-	// ReloadError is why the last reload failed. The program that reloads the relay sets it.
-	ReloadError string `json:"reload_error,omitempty"`
-	// Misconfigured says that a standby could not publish even with all servers up.
-	Misconfigured bool `json:"misconfigured,omitempty"`
-	// Entry is the name of the relay's entry in sources, or empty. The program that runs the relay sets it.
-	Entry string `json:"entry,omitempty"`
-	// Tables are the tables and patterns that the rules name.
-	Tables []string `json:"tables,omitempty"`
-	// Cleanup says what deleting waits for, and which binlog file it reads.
-	Cleanup cleanup.Status `json:"cleanup,omitzero"`
-}
-
-// Overview is the body of /status for a process with several relays.
-type Overview struct {
-	Name    string   `json:"name"`
-	Ready   bool     `json:"ready"` // whether all sources are ready
-	Sources []Status `json:"sources"`
-}
-
-// SourceStatus is the state of the replication connection.
-type SourceStatus struct {
-	Connected  bool      `json:"connected"`
-	Searching  bool      `json:"searching,omitempty"` // the server looks for the position in its binlogs
-	Address    string    `json:"address,omitempty"`
-	ServerUUID string    `json:"server_uuid,omitempty"`
-	Since      time.Time `json:"since,omitzero"`
-	LastError  string    `json:"last_error,omitempty"`
-	// ReplicaDelaySeconds is how far the server lags behind its own source. It counts as lag.
-	ReplicaDelaySeconds float64 `json:"replica_delay_seconds,omitempty"`
-	// Mode is "poll" if the tables are polled, and empty if the binlog is read.
-	Mode string `json:"mode,omitempty"`
-}
-
-// SnapshotStatus is the progress of a snapshot.
-type SnapshotStatus struct {
-	Table      string    `json:"table"`                    // the table that is being read
-	TablesLeft int       `json:"tables_left"`              // including that table
-	Rows       int64     `json:"rows"`                     // read so far, from all tables
-	Remaining  int64     `json:"rows_remaining_estimated"` // -1 until the source has been asked
-	Rate       float64   `json:"rows_per_second"`
-	StartedAt  time.Time `json:"started_at"`
-	// These are set while the table is searched for the rows that snapshot.where selects, or for their order.
-	Examined      int64   `json:"rows_examined,omitempty"`
-	ToExamine     int64   `json:"rows_to_examine_estimated,omitempty"`
-	SearchSeconds float64 `json:"search_seconds_left_estimated,omitempty"`
-}
-
-// SinkStatus is the state of publishing.
-type SinkStatus struct {
-	InFlightRecords      int      `json:"in_flight_records"`
-	InFlightBytes        int64    `json:"in_flight_bytes"`
-	InFlightTransactions int      `json:"in_flight_transactions"`
-	OldestSeconds        float64  `json:"oldest_seconds"`
-	ParkedKeys           int      `json:"parked_keys"` // see SinkStats.ParkedKeys
-	Connected            []string `json:"connected,omitempty"`
-	Stalled              []string `json:"stalled,omitempty"`
-	LastError            string   `json:"last_error,omitempty"`
-	Type                 string   `json:"type,omitempty"`    // kafka or stdout
-	Brokers              []string `json:"brokers,omitempty"` // as configured in kafka.brokers
-}
-
-// CheckpointStatus is the stored position.
-type CheckpointStatus struct {
-	GTIDSet    string    `json:"gtid_set"`
-	BinlogFile string    `json:"binlog_file,omitempty"`
-	Position   uint64    `json:"binlog_position,omitempty"`
-	SavedAt    time.Time `json:"saved_at,omitzero"`
-	Error      string    `json:"error,omitempty"`
-	// Location is the absolute path, the table or the topic. The program that runs the relay sets it.
-	Location string `json:"location,omitempty"`
-	// LastSavedBy and LastSavedAt are what a standby has read from the MySQL checkpoint store at its last heartbeat.
-	LastSavedBy string    `json:"last_saved_by,omitempty"`
-	LastSavedAt time.Time `json:"last_saved_at,omitzero"`
-}
-
 // Status returns the current state. Safe for concurrent use; it takes only short locks.
-func (r *Relay) Status() Status {
+func (r *Relay) Status() status.Status {
 	if frozen := r.watchdog.frozen.Load(); frozen != nil {
 		return *frozen
 	}
@@ -145,9 +22,9 @@ func (r *Relay) Status() Status {
 	s, storeErr, waiting := r.session, r.storeErr, r.waiting
 	r.mu.Unlock()
 	lease := r.opts.Lease.State()
-	st := Status{
-		Name: r.opts.Name, Instance: r.opts.Instance, Role: RoleStandby, StartedAt: r.started,
-		PausedSince: r.pause.pausedSince(), LeaseHeld: lease.Held, LeaseErr: Sentence(lease.Err),
+	st := status.Status{
+		Name: r.opts.Name, Instance: r.opts.Instance, Role: status.RoleStandby, StartedAt: r.started,
+		PausedSince: r.pause.pausedSince(), LeaseHeld: lease.Held, LeaseErr: status.Sentence(lease.Err),
 	}
 	found := &problemCollector{opts: &r.opts, purgedRowsErr: r.purgedRowsError(), measurements: measurements{}}
 	if h, since := r.halts.get(); h != nil {
@@ -162,7 +39,7 @@ func (r *Relay) Status() Status {
 		if storeErr != nil {
 			st.Checkpoint.Error = problem.From(problem.CheckpointFailing, storeErr).Completed(r.opts.withFlags).Line()
 		}
-		st.LastError = cmp.Or(st.Halted, st.LeaseErr, st.Checkpoint.Error, Sentence(r.health.probeFailure()))
+		st.LastError = cmp.Or(st.Halted, st.LeaseErr, st.Checkpoint.Error, status.Sentence(r.health.probeFailure()))
 		found.add(r.standbyWarnings()...)
 		e := observations{probe: r.health.probeResult(), probeFailingSince: r.health.failureBegan(), store: storeErr}
 		found.setReadiness(&st, blockersWithoutSession(&st, lease, waiting != notWaiting, e))
@@ -212,21 +89,21 @@ func (r *Relay) Status() Status {
 }
 
 // describe fills in the fields that only an active instance has.
-func (s *session) describe(st *Status, src binlog.Status, sink SinkStats, found *problemCollector) {
+func (s *session) describe(st *status.Status, src binlog.Status, sink sink.Stats, found *problemCollector) {
 	caughtUp := s.progress.atEnd(3 * s.opts.Heartbeat) // first, so that p has everything that was read by then
 	p := s.tracker.Position()
-	st.Role = RoleActive
+	st.Role = status.RoleActive
 
 	found.add(slices.Concat(src.Warnings, sink.Warnings, s.ruleWarnings.problems())...)
 
-	st.Source = SourceStatus{
+	st.Source = status.Source{
 		Connected: src.Connected, Searching: src.Searching, Address: src.Address, Since: src.Since,
-		LastError: Sentence(src.LastError), ReplicaDelaySeconds: src.ReplicaDelay.Seconds(),
+		LastError: status.Sentence(src.LastError), ReplicaDelaySeconds: src.ReplicaDelay.Seconds(),
 	}
 	if src.Connected {
 		st.Source.ServerUUID = src.ServerUUID.String()
 	}
-	st.Sink = SinkStatus{
+	st.Sink = status.Sink{
 		InFlightRecords: sink.Records, InFlightBytes: sink.Bytes, InFlightTransactions: p.InFlight,
 		OldestSeconds: sink.OldestAge.Seconds(), ParkedKeys: sink.ParkedKeys,
 		Connected: sink.Connected, Stalled: problem.Lines(sink.Stalled),
@@ -284,7 +161,7 @@ func readingStopped(exactlyOnce bool) problem.Problem {
 
 // lag returns the age of the oldest unacknowledged transaction. Without one, it is 0 only while the source is known to
 // have nothing more. Otherwise it counts from the last acknowledged commit, or from when the relay was last caught up.
-func (s *session) lag(st *Status, following bool, p checkpoint.Position) time.Duration {
+func (s *session) lag(st *status.Status, following bool, p checkpoint.Position) time.Duration {
 	since := func(micros int64) time.Duration { return time.Since(time.UnixMicro(micros)) }
 	var storedCommit int64
 	s.saved.withLock(func() { storedCommit = s.saved.place().Micros })

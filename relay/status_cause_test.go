@@ -9,18 +9,19 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/status"
 )
 
 func TestAMySQLShutdownIsNotBlamedOnTheCheckpoint(t *testing.T) {
 	const shutdown = "Server shutdown in progress"
 	o := &Options{SaveInterval: time.Second, Heartbeat: time.Minute}
 	for _, connected := range []bool{false, true} {
-		st := &Status{LastAckedAt: time.Now(), LeaseErr: shutdown}
-		st.Checkpoint = CheckpointStatus{SavedAt: time.Now().Add(-5 * time.Second), Error: "saving: connection refused"}
+		st := &status.Status{LastAckedAt: time.Now(), LeaseErr: shutdown}
+		st.Checkpoint = status.Checkpoint{SavedAt: time.Now().Add(-5 * time.Second), Error: "saving: connection refused"}
 		src := binlog.Status{Connected: connected, Address: "db1:3306", Since: time.Now(), LastError: errors.New(shutdown)}
 		e := observations{src: src, lease: src.LastError, store: errors.New(st.Checkpoint.Error)}
 		cause, reason := firstReason(o, st, activeBlockers(o, st, e))
-		if cause != CauseSource || !strings.Contains(reason, shutdown) {
+		if cause != status.CauseSource || !strings.Contains(reason, shutdown) {
 			t.Errorf("connected %t: the cause is %q: %s", connected, cause, reason)
 		}
 	}
@@ -36,8 +37,8 @@ func TestAReadOnlyPrimaryIsOneProblem(t *testing.T) {
 		"a replica is stale":              {transient: true, want: 2},
 		"the store lacks a privilege too": {idle: true, want: 2},
 	} {
-		st := &Status{LastAckedAt: time.Now()}
-		st.Checkpoint = CheckpointStatus{SavedAt: time.Now().Add(-time.Minute), Error: "cannot save"}
+		st := &status.Status{LastAckedAt: time.Now()}
+		st.Checkpoint = status.Checkpoint{SavedAt: time.Now().Add(-time.Minute), Error: "cannot save"}
 		e := observations{
 			src: binlog.Status{
 				Connected: true, Address: "db1:3306", Stale: &problem.Problem{What: "no new rows"}, Idle: c.idle,

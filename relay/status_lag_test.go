@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"outbox-relay/internal/status"
 	"outbox-relay/relay"
 )
 
@@ -12,7 +13,7 @@ import (
 func (g *rig) wantLag(want time.Duration) {
 	g.t.Helper()
 	s := g.relay.Status()
-	if got := time.Duration(s.LagSeconds * float64(time.Second)); s.Role != relay.RoleActive || got < want ||
+	if got := time.Duration(s.LagSeconds * float64(time.Second)); s.Role != status.RoleActive || got < want ||
 		got > want+10*time.Second {
 		g.t.Errorf("the %s instance has a lag of %v, want %v", s.Role, got, want)
 	}

@@ -7,10 +7,12 @@ import (
 	"time"
 
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/sink"
+	"outbox-relay/internal/status"
 )
 
 // Each session starts its background checks again, so a problem can leave the list although its cause remains. This
-// file puts the codes of such problems into Status.Checking until their checks have a new result. report.Journal keeps
+// file puts the codes of such problems into Status.Checking until their checks have a new result. status.Journal keeps
 // the problems open until then.
 
 const (
@@ -33,7 +35,7 @@ func (m measurements) note(state problem.Measurement, codes ...problem.Code) {
 }
 
 // describeMeasurements records the state of the checks that belong to the session.
-func (s *session) describeMeasurements(st *Status, sink SinkStats, m measurements) {
+func (s *session) describeMeasurements(st *status.Status, sink sink.Stats, m measurements) {
 	// While other topics are stalled, the oldest record is one of theirs.
 	acknowledged := sink.OldestAge < promptAck || len(sink.Stalled) > 0
 	m.note(problem.MeasuredIf(acknowledged), problem.TopicStalled, problem.KafkaUnavailable)
@@ -83,7 +85,7 @@ func (o *openCodes) list() []problem.Code {
 
 // update takes a status with its list of problems. It remembers the listed codes, forgets those that have been measured
 // and absent for forgetAfter, and returns the value of Status.Checking.
-func (o *openCodes) update(st *Status, m measurements) (checking []problem.Code) {
+func (o *openCodes) update(st *status.Status, m measurements) (checking []problem.Code) {
 	var listed []problem.Code
 	for code := range m {
 		if slices.ContainsFunc(st.Problems, func(p problem.Problem) bool { return p.Covers(code) }) {

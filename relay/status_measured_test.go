@@ -8,6 +8,8 @@ import (
 
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/sink"
+	"outbox-relay/internal/status"
 )
 
 // cleanupWith is a cleanupPart with a fixed measurement.
@@ -23,38 +25,38 @@ func TestWhichChecksOfASessionHaveNoResult(t *testing.T) {
 	t.Parallel()
 	created := time.Now()
 	for name, c := range map[string]struct {
-		change func(*session, *Status, *SinkStats)
+		change func(*session, *status.Status, *sink.Stats)
 		want   []problem.Code
 	}{
-		"all have a result": {func(*session, *Status, *SinkStats) {}, nil},
+		"all have a result": {func(*session, *status.Status, *sink.Stats) {}, nil},
 		"a record waits": {
-			func(_ *session, _ *Status, sink *SinkStats) { sink.OldestAge = promptAck },
+			func(_ *session, _ *status.Status, sink *sink.Stats) { sink.OldestAge = promptAck },
 			[]problem.Code{problem.TopicStalled, problem.KafkaUnavailable},
 		},
 		"a record waits for a stalled topic": {
-			func(_ *session, _ *Status, sink *SinkStats) {
+			func(_ *session, _ *status.Status, sink *sink.Stats) {
 				sink.OldestAge, sink.Stalled = time.Hour, []problem.Problem{{What: "a"}}
 			}, nil,
 		},
 		"a polled table is retried": {
-			func(s *session, _ *Status, _ *SinkStats) { s.progress.tableWaitingSince.Store(1) },
+			func(s *session, _ *status.Status, _ *sink.Stats) { s.progress.tableWaitingSince.Store(1) },
 			[]problem.Code{problem.TableFailing},
 		},
 		"the retention of the binlog is unknown": {
-			func(s *session, _ *Status, _ *SinkStats) { s.headroom.keptIsKnown = false }, []problem.Code{problem.PurgeNear},
+			func(s *session, _ *status.Status, _ *sink.Stats) { s.headroom.keptIsKnown = false }, []problem.Code{problem.PurgeNear},
 		},
 		"the cleanup has not begun": {
-			func(s *session, _ *Status, _ *SinkStats) {
+			func(s *session, _ *status.Status, _ *sink.Stats) {
 				s.cleanups[0] = cleanupWith{measurement: problem.Unmeasured}
 			},
 			[]problem.Code{problem.MarkingFailing, problem.RetentionFailing, problem.TableFailing},
 		},
 		"the audit's last pass is from an earlier session": {
-			func(_ *session, st *Status, _ *SinkStats) { st.Audit.Through = created.Add(-time.Second) },
+			func(_ *session, st *status.Status, _ *sink.Stats) { st.Audit.Through = created.Add(-time.Second) },
 			[]problem.Code{problem.AuditFailing, problem.TableFailing},
 		},
 		"the audit has not listed its tables": {
-			func(_ *session, st *Status, _ *SinkStats) { st.Audit.Tables = nil }, []problem.Code{problem.AuditUnknown},
+			func(_ *session, st *status.Status, _ *sink.Stats) { st.Audit.Tables = nil }, []problem.Code{problem.AuditUnknown},
 		},
 	} {
 		s := &session{
@@ -63,8 +65,8 @@ func TestWhichChecksOfASessionHaveNoResult(t *testing.T) {
 		}
 		s.saver = &saver{gaps: new(openGaps)}
 		s.saver.gaps.gaps.Store(new([]checkpoint.Gap))
-		st := Status{Audit: &AuditStatus{Through: created.Add(time.Second), Tables: make([]AuditTable, 1)}}
-		sink, m := SinkStats{}, measurements{}
+		st := status.Status{Audit: &status.Audit{Through: created.Add(time.Second), Tables: make([]status.AuditTable, 1)}}
+		sink, m := sink.Stats{}, measurements{}
 		c.change(s, &st, &sink)
 		s.describeMeasurements(&st, sink, m)
 
@@ -92,7 +94,7 @@ func TestAProblemIsAwaitedUntilItHasBeenMeasuredAndAbsent(t *testing.T) {
 			var open openCodes
 			var checking []problem.Code
 			for _, second := range seconds {
-				st, m := Status{Ready: second != 'n'}, measurements{code: problem.Measured}
+				st, m := status.Status{Ready: second != 'n'}, measurements{code: problem.Measured}
 				switch second {
 				case 'l':
 					st.Problems = []problem.Problem{{Code: code}}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/support/labels"
 )
 
@@ -72,10 +73,10 @@ func newMetrics(r *Relay, reg prometheus.Registerer) *metrics {
 }
 
 // registerStatusGauges registers the gauges that are derived from a Status.
-func registerStatusGauges(reg prometheus.Registerer, status func() Status) {
-	gauge := func(name, help string, labels prometheus.Labels, f func(Status) float64) {
+func registerStatusGauges(reg prometheus.Registerer, st func() status.Status) {
+	gauge := func(name, help string, labels prometheus.Labels, f func(status.Status) float64) {
 		o := prometheus.GaugeOpts{Name: name, Help: help, ConstLabels: labels}
-		reg.MustRegister(prometheus.NewGaugeFunc(o, func() float64 { return f(status()) }))
+		reg.MustRegister(prometheus.NewGaugeFunc(o, func() float64 { return f(st()) }))
 	}
 	flag := func(b bool) float64 {
 		if b {
@@ -84,38 +85,38 @@ func registerStatusGauges(reg prometheus.Registerer, status func() Status) {
 		return 0
 	}
 	gauge("outbox_relay_updated_rows", "Rows with an unpublished UPDATE, until they are replayed or dismissed.", nil,
-		func(s Status) float64 { return float64(s.countUpdated()) })
+		func(s status.Status) float64 { return float64(countUpdated(&s)) })
 	gauge("outbox_relay_lag_seconds",
 		"Age of the oldest unacknowledged transaction, or the replica's delay; 0 only while known to be caught up.",
-		nil, func(s Status) float64 { return s.LagSeconds })
+		nil, func(s status.Status) float64 { return s.LagSeconds })
 	gauge("outbox_relay_checkpoint_age_seconds", "Time since the stored checkpoint was last up to date.",
-		nil, func(s Status) float64 {
+		nil, func(s status.Status) float64 {
 			if s.Checkpoint.SavedAt.IsZero() {
 				return 0
 			}
 			return time.Since(s.Checkpoint.SavedAt).Seconds()
 		})
 	gauge("outbox_relay_parked_keys", "Keys whose records become dead letters until the earlier ones are redriven.",
-		nil, func(s Status) float64 { return float64(s.Sink.ParkedKeys) })
+		nil, func(s status.Status) float64 { return float64(s.Sink.ParkedKeys) })
 	gauge("outbox_relay_snapshot_running", "1 while a snapshot is running; the binlog is not read meanwhile.",
-		nil, func(s Status) float64 { return flag(s.Snapshot != nil) })
+		nil, func(s status.Status) float64 { return flag(s.Snapshot != nil) })
 	gauge("outbox_relay_snapshot_remaining_rows", "Estimated rows that the snapshot has yet to read; 0 without one.",
-		nil, func(s Status) float64 {
+		nil, func(s status.Status) float64 {
 			if s.Snapshot == nil {
 				return 0
 			}
 			return max(float64(s.Snapshot.Remaining), 0)
 		})
-	for _, role := range []Role{RoleActive, RoleStandby} {
+	for _, role := range []status.Role{status.RoleActive, status.RoleStandby} {
 		gauge("outbox_relay_role", "1 for this instance's current role.",
-			prometheus.Labels{"role": string(role)}, func(s Status) float64 { return flag(s.Role == role) })
+			prometheus.Labels{"role": string(role)}, func(s status.Status) float64 { return flag(s.Role == role) })
 	}
 	gauge("outbox_relay_paused", "1 while an operator has paused publishing.",
-		nil, func(s Status) float64 { return flag(!s.PausedSince.IsZero()) })
+		nil, func(s status.Status) float64 { return flag(!s.PausedSince.IsZero()) })
 	gauge("outbox_relay_purge_near", "1 while the source may soon purge binlogs that a restart needs.",
-		nil, func(s Status) float64 { return flag(s.PurgeNear != "") })
+		nil, func(s status.Status) float64 { return flag(s.PurgeNear != "") })
 	gauge("outbox_relay_ready", "1 while /readyz returns 200.",
-		nil, func(s Status) float64 { return flag(s.Ready) })
+		nil, func(s status.Status) float64 { return flag(s.Ready) })
 }
 
 // haltedCollector exports outbox_relay_halted only while the relay is halted.

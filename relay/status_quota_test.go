@@ -5,18 +5,20 @@ import (
 	"time"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/sink"
+	"outbox-relay/internal/status"
 )
 
 func TestACheckpointThatWaitsForAQuotaLeavesTheRelayReady(t *testing.T) {
 	for _, c := range []struct {
 		throttled bool
 		saveError string
-		want      Cause
-	}{{true, "", ""}, {false, "", CauseCheckpoint}, {true, "disk full", CauseCheckpoint}} {
+		want      status.Cause
+	}{{true, "", ""}, {false, "", status.CauseCheckpoint}, {true, "disk full", status.CauseCheckpoint}} {
 		o := &Options{SaveInterval: time.Second, Heartbeat: time.Minute}
-		st := &Status{LastAckedAt: time.Now()}
-		st.Checkpoint = CheckpointStatus{SavedAt: time.Now().Add(-10 * time.Second), Error: c.saveError}
-		e := observations{src: binlog.Status{Connected: true}, sink: SinkStats{Throttled: c.throttled}}
+		st := &status.Status{LastAckedAt: time.Now()}
+		st.Checkpoint = status.Checkpoint{SavedAt: time.Now().Add(-10 * time.Second), Error: c.saveError}
+		e := observations{src: binlog.Status{Connected: true}, sink: sink.Stats{Throttled: c.throttled}}
 		got, why := firstReason(o, st, activeBlockers(o, st, e))
 		if got != c.want {
 			t.Errorf("%+v: %q, %s", c, got, why)

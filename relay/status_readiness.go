@@ -10,6 +10,8 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/mysql/lease"
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/sink"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/support/quote"
 )
 
@@ -17,30 +19,13 @@ import (
 // during a brief outage. This file derives the reasons why an instance is not ready (blockers) from the state of its
 // components. Most outages are tolerated for three heartbeats, which the functions here call their patience.
 
-// Cause classifies why a relay is not ready.
-type Cause string
-
-const (
-	CauseStarting   Cause = "starting"
-	CauseLock       Cause = "lock" // the leader lease cannot be requested
-	CauseHalted     Cause = "halted"
-	CausePaused     Cause = "paused"
-	CauseSource     Cause = "source"
-	CauseKafka      Cause = "kafka"
-	CauseTopic      Cause = "topic"
-	CauseStuck      Cause = "stuck"
-	CauseCheckpoint Cause = "checkpoint"
-	CauseConfig     Cause = "config" // a standby could not publish with its configuration
-	CauseName       Cause = "name"   // the leader is another relay with the same name
-)
-
 // stuckAfter is how long records may wait without any acknowledgement before the relay is not ready.
 const stuckAfter = 30 * time.Second
 
 // observations are the states and errors of the components, from which readiness and the problems are derived.
 type observations struct {
 	src                 binlog.Status
-	sink                SinkStats
+	sink                sink.Stats
 	probe, lease, store error
 	probeFailingSince   time.Time
 }
@@ -50,22 +35,22 @@ type observations struct {
 type blocker struct {
 	problem.Problem
 
-	cause Cause
+	cause status.Cause
 }
 
 // blocking returns the blocker for p. A Latent problem may still turn out to be brief, so it does not affect readiness
 // yet.
-func blocking(cause Cause, p problem.Problem) blocker {
+func blocking(cause status.Cause, p problem.Problem) blocker {
 	p.Blocks = !p.Latent
 	return blocker{p, cause}
 }
 
-func starting(what string) blocker { return blocker{problem.Problem{What: what}, CauseStarting} }
+func starting(what string) blocker { return blocker{problem.Problem{What: what}, status.CauseStarting} }
 
 // firstReason returns Status.Cause and Status.Reason.
-func firstReason(o *Options, st *Status, blockers []blocker) (Cause, string) {
+func firstReason(o *Options, st *status.Status, blockers []blocker) (status.Cause, string) {
 	if st.Halted != "" {
-		return CauseHalted, st.Halted
+		return status.CauseHalted, st.Halted
 	}
 	for _, b := range blockers {
 		if !b.Latent {
@@ -77,7 +62,7 @@ func firstReason(o *Options, st *Status, blockers []blocker) (Cause, string) {
 
 // blockersWithoutSession returns why an instance without a session is not ready. A standby that could take over is
 // ready.
-func blockersWithoutSession(st *Status, lease lease.State, waiting bool, e observations) []blocker {
+func blockersWithoutSession(st *status.Status, lease lease.State, waiting bool, e observations) []blocker {
 	// An instance that has yielded needs a second to see who holds the lease. Its problem has not ended meanwhile.
 	requestingAgain := !lease.Held && lease.Err == nil && e.probe != nil && !errors.Is(e.probe, errNotProbed)
 	switch {
@@ -91,11 +76,11 @@ func blockersWithoutSession(st *Status, lease lease.State, waiting bool, e obser
 		}
 		return found
 	case lease.Err != nil:
-		return []blocker{blocking(CauseLock, problem.From(problem.MySQLUnavailable, lease.Err))}
+		return []blocker{blocking(status.CauseLock, problem.From(problem.MySQLUnavailable, lease.Err))}
 	case loginFailed(e.store):
-		return []blocker{blocking(CauseSource, problem.From(problem.MySQLUnavailable, e.store))}
+		return []blocker{blocking(status.CauseSource, problem.From(problem.MySQLUnavailable, e.store))}
 	case e.store != nil:
-		return []blocker{blocking(CauseCheckpoint, problem.From(problem.CheckpointFailing, e.store))}
+		return []blocker{blocking(status.CauseCheckpoint, problem.From(problem.CheckpointFailing, e.store))}
 	case lease.Held:
 		return []blocker{starting("starting: loading the checkpoint or finding the start position")}
 	}
@@ -106,30 +91,30 @@ func blockersWithoutSession(st *Status, lease lease.State, waiting bool, e obser
 func probeBlockers(err error) []blocker {
 	switch coded, _ := errors.AsType[problem.CodedError](err); {
 	case coded.Code == problem.MySQLUnavailable:
-		return []blocker{blocking(CauseSource, problem.From(coded.Code, err))}
+		return []blocker{blocking(status.CauseSource, problem.From(coded.Code, err))}
 	case coded.Code != "": // Schema Registry
-		return []blocker{blocking(CauseKafka, problem.From(coded.Code, err).After("this instance could not publish: "))}
+		return []blocker{blocking(status.CauseKafka, problem.From(coded.Code, err).After("this instance could not publish: "))}
 	case err == nil:
 		return nil
 	case errors.Is(err, errNotProbed):
 		return []blocker{starting(err.Error())}
 	case errors.As(err, new(*checkpoint.Error)):
-		return []blocker{blocking(CauseCheckpoint, problem.From(problem.CheckpointFailing, err))}
+		return []blocker{blocking(status.CauseCheckpoint, problem.From(problem.CheckpointFailing, err))}
 	}
-	return []blocker{blocking(CauseKafka, problem.From(problem.KafkaUnavailable, err).After("Kafka cannot be used: "))}
+	return []blocker{blocking(status.CauseKafka, problem.From(problem.KafkaUnavailable, err).After("Kafka cannot be used: "))}
 }
 
 // activeBlockers returns the reasons why an active instance is not ready, apart from a halt.
-func activeBlockers(o *Options, st *Status, e observations) (found []blocker) {
+func activeBlockers(o *Options, st *status.Status, e observations) (found []blocker) {
 	unsaved := time.Since(st.Checkpoint.SavedAt) > longestUnsaved(o, st) && !waitsForQuota(st, e.sink)
 	// Nothing is saved without the leader lease, so an outage of the source shows there first.
 	leaseLost := unsaved && e.lease != nil
 	reading := st.Halted == "" && st.PausedSince.IsZero()
 	if !st.PausedSince.IsZero() {
-		paused := problem.New(problem.Paused, "paused since "+formatUTC(st.PausedSince),
+		paused := problem.New(problem.Paused, "paused since "+quote.UTC(st.PausedSince),
 			problem.Run(problem.Fix, "to continue, run", "outbox-relay resume"))
 		paused.Since = st.PausedSince
-		found = append(found, blocking(CausePaused, paused))
+		found = append(found, blocking(status.CausePaused, paused))
 	}
 	if reading {
 		found = append(found, sourceBlockers(3*o.Heartbeat, e, leaseLost)...)
@@ -138,17 +123,15 @@ func activeBlockers(o *Options, st *Status, e observations) (found []blocker) {
 	blocked := slices.ContainsFunc(found, func(b blocker) bool { return !b.Latent })
 	switch {
 	case leaseLost: // a server that shuts down ends its binlog dumps last
-		found = append(found, blocking(CauseSource, problem.From(problem.MySQLUnavailable, e.lease).
+		found = append(found, blocking(status.CauseSource, problem.From(problem.MySQLUnavailable, e.lease).
 			Following([]problem.Code{problem.MySQLUnavailable}, "the checkpoint is not saved")))
 	case unsaved && (reading || e.store != nil):
-		found = append(found, blocking(CauseCheckpoint, unsavedProblem(e.store, e.src.Idle)))
+		found = append(found, blocking(status.CauseCheckpoint, unsavedProblem(e.store, e.src.Idle)))
 	case reading && st.LastAckedAt.IsZero() && !blocked:
 		found = append(found, probeBlockers(e.probe)...) // it has not published since it failed its probe as a standby
 	}
 	return found
 }
-
-func formatUTC(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
 func overdue(t time.Time, patience time.Duration) bool {
 	return !t.IsZero() && time.Since(t) > patience
@@ -166,44 +149,44 @@ func problemOrText(code problem.Code, err error, text string) problem.Problem {
 func sourceBlockers(patience time.Duration, e observations, leaseLost bool) []blocker {
 	src := e.src
 	down := problemOrText(problem.MySQLUnavailable, src.LastError, "still connecting")
-	disconnected := down.After("not connected to the source since " + formatUTC(src.Since) + ": ")
+	disconnected := down.After("not connected to the source since " + quote.UTC(src.Since) + ": ")
 	disconnected.Since = src.Since.UTC()
 	switch {
 	case down.Locked && !src.FailingSince.IsZero(): // the server is up
 		down.Code, down.Since = problem.TableFailing, src.FailingSince.UTC()
 		down.Latent = !overdue(src.FailingSince, patience)
-		return []blocker{blocking(CauseSource, down.After("publishing is waiting: "))}
+		return []blocker{blocking(status.CauseSource, down.After("publishing is waiting: "))}
 	case src.LookingUpColumns:
 		return []blocker{starting("starting: looking up the outbox tables' columns, " +
 			"and reading ahead in the binlog for schema changes")}
 	case !src.Connected && (time.Since(src.Since) > patience || leaseLost):
-		return []blocker{blocking(CauseSource, disconnected)}
+		return []blocker{blocking(status.CauseSource, disconnected)}
 	case overdue(src.FailingSince, patience):
 		down.Since = src.FailingSince.UTC()
-		return []blocker{blocking(CauseSource,
-			down.After("every connection to the source has failed since "+formatUTC(src.FailingSince)+": "))}
+		return []blocker{blocking(status.CauseSource,
+			down.After("every connection to the source has failed since "+quote.UTC(src.FailingSince)+": "))}
 	case !src.Connected && src.Address == "":
 		return []blocker{starting("starting: connecting to the source")}
 	case src.Stale != nil:
 		stale := *src.Stale
 		stale.Code = problem.SourceStale
-		return []blocker{blocking(CauseSource, stale)}
+		return []blocker{blocking(status.CauseSource, stale)}
 	case !src.Connected && src.LastError != nil:
 		disconnected.Latent = true
-		return []blocker{blocking(CauseSource, disconnected)}
+		return []blocker{blocking(status.CauseSource, disconnected)}
 	}
 	return nil
 }
 
-func sinkBlockers(patience time.Duration, st *Status, sink SinkStats) (found []blocker) {
+func sinkBlockers(patience time.Duration, st *status.Status, sink sink.Stats) (found []blocker) {
 	if p, down := kafkaOutage(patience, st, sink); down {
-		found = append(found, blocking(CauseKafka, p))
+		found = append(found, blocking(status.CauseKafka, p))
 	}
 	for _, p := range sink.Stalled {
 		if p.Follows == nil {
 			p = p.Following([]problem.Code{problem.KafkaUnavailable}, problem.Implied)
 		}
-		found = append(found, blocking(CauseTopic, p))
+		found = append(found, blocking(status.CauseTopic, p))
 	}
 	if sink.Records > 0 && sink.OldestAge > stuckAfter && time.Since(st.LastAckedAt) > stuckAfter {
 		stuck := problemOrText(problem.PublishingStuck, sink.LastError, "")
@@ -212,13 +195,13 @@ func sinkBlockers(patience time.Duration, st *Status, sink SinkStats) (found []b
 		}
 		stuck = stuck.After(fmt.Sprintf("%s in flight without progress for %s",
 			quote.Count(sink.Records, "record"), quote.Span(sink.OldestAge)))
-		found = append(found, blocking(CauseStuck, stuck.Following(problem.Stops, problem.Implied)))
+		found = append(found, blocking(status.CauseStuck, stuck.Following(problem.Stops, problem.Implied)))
 	}
 	return found
 }
 
 // kafkaOutage returns false while the brokers respond.
-func kafkaOutage(patience time.Duration, st *Status, sink SinkStats) (p problem.Problem, down bool) {
+func kafkaOutage(patience time.Duration, st *status.Status, sink sink.Stats) (p problem.Problem, down bool) {
 	lastError := func(otherwise string) problem.Problem {
 		p := problemOrText(problem.KafkaUnavailable, sink.LastError, otherwise)
 		if len(p.Steps) == 0 {
@@ -235,7 +218,7 @@ func kafkaOutage(patience time.Duration, st *Status, sink SinkStats) (p problem.
 		return lastError("no broker is connected").After(kafkaHeading(sink.LastError)), true
 	case overdue(sink.LastAnswer, patience):
 		return lastError("requests time out").
-			After("Kafka has not responded since " + formatUTC(sink.LastAnswer) + ": "), true
+			After("Kafka has not responded since " + quote.UTC(sink.LastAnswer) + ": "), true
 	case sink.Unreachable != nil:
 		p = problem.From(problem.KafkaUnavailable, sink.Unreachable).After("Kafka cannot be used: ")
 		p.Latent = !overdue(st.StartedAt, patience)
@@ -274,7 +257,7 @@ func unsavedProblem(err error, sourceIdle bool) problem.Problem {
 }
 
 // longestUnsaved returns the age at which the stored checkpoint makes the relay not ready.
-func longestUnsaved(o *Options, st *Status) time.Duration {
+func longestUnsaved(o *Options, st *status.Status) time.Duration {
 	limit := 3*o.SaveInterval + time.Second
 	if st.Checkpoint.Error == "" && st.LeaseErr == "" {
 		limit += o.TrickleSaveInterval
@@ -291,7 +274,7 @@ const shortSnapshot = 5 * time.Second
 // The relay must not turn ready during a snapshot, and then not ready again while the binlog reader connects and looks
 // up the columns. So a short snapshot counts as a part of the start. A longer snapshot makes the relay ready, which
 // blockers remembers in wasReady, and the reader then counts as connected until its first attempt has ended.
-func (s *session) blockers(st *Status, in input, e observations) []blocker {
+func (s *session) blockers(st *status.Status, in input, e observations) []blocker {
 	followsLongSnapshot := s.snapshot != nil && in == s.input && s.snapshot.wasReady.Load()
 	stillConnecting := e.src.Address == "" && e.src.LastError == nil
 	if followsLongSnapshot && stillConnecting {
@@ -317,19 +300,19 @@ func (s *session) blockers(st *Status, in input, e observations) []blocker {
 
 // awaitsBrokers reports whether the relay has just started, and no broker has responded yet. A relay with a wrong
 // password must not look ready until that counts as an outage.
-func awaitsBrokers(patience time.Duration, st *Status, sink SinkStats) bool {
+func awaitsBrokers(patience time.Duration, st *status.Status, sink sink.Stats) bool {
 	unconnected := sink.Connected != nil && len(sink.Connected) == 0
 	return unconnected && sink.LastAnswer.IsZero() && !overdue(st.StartedAt, patience)
 }
 
 // awaitsFirstRow reports whether the session has just connected, and has neither published a row nor found that there
 // is none. A relay that restarts into a halt must not look ready in between.
-func (s *session) awaitsFirstRow(st *Status, src binlog.Status) bool {
+func (s *session) awaitsFirstRow(st *status.Status, src binlog.Status) bool {
 	return src.Connected && time.Since(src.Since) < settleTime && st.LastAckedAt.IsZero() && !s.progress.caughtUp.Load()
 }
 
 // waitsForQuota reports whether a quota explains a late checkpoint. Under exactly-once, a save waits for the records
 // before it.
-func waitsForQuota(st *Status, sink SinkStats) bool {
+func waitsForQuota(st *status.Status, sink sink.Stats) bool {
 	return sink.Throttled && st.Checkpoint.Error == "" && st.LeaseErr == ""
 }

@@ -6,6 +6,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/status"
 	"outbox-relay/relay"
 )
 
@@ -68,9 +69,9 @@ func TestARelayThatRestartsDuringAStallIsNotReady(t *testing.T) {
 					},
 				}
 				g.start()
-				g.wantCause(relay.CauseTopic, "waiting for stalled topics")
+				g.wantCause(status.CauseTopic, "waiting for stalled topics")
 				g.source.foreign(t, 11, false)
-				g.wantCause(relay.CauseTopic, "waiting for stalled topics")
+				g.wantCause(status.CauseTopic, "waiting for stalled topics")
 				g.source.foreign(t, 12, true)
 				g.wantCause("")
 				g.mustStop()
@@ -84,7 +85,7 @@ func TestALongColumnLookupIsNotReportedAsAnOutage(t *testing.T) {
 		g.source.status.Store(&binlog.Status{LookingUpColumns: true, Address: "db1:3306", Since: time.Now()})
 		g.start()
 		after(time.Minute)
-		g.wantCause(relay.CauseStarting, "looking up")
+		g.wantCause(status.CauseStarting, "looking up")
 		g.mustStop()
 	})
 }

@@ -8,7 +8,7 @@ import (
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/checks"
-	"outbox-relay/relay"
+	"outbox-relay/internal/status"
 )
 
 // checkRunning names what keeps the running relay from publishing. Only that relay knows the rows that it has met.
@@ -24,7 +24,7 @@ func checkRunning(cfg *config.Config, name string, f setup.RunOptions) []preflig
 
 // stopItems returns a relay's halt, or else its first problem that holds up rows. It is a warning, because the checked
 // configuration may mend it.
-func stopItems(s *relay.Status) []preflight.Item {
+func stopItems(s *status.Status) []preflight.Item {
 	item := preflight.Item{
 		ID: checks.ID{Name: "publishing"}, Area: "running relay", State: preflight.Warning,
 		Steps: problem.Steps{problem.Run(problem.Fix, "to see how to resolve this, run", "outbox-relay status")},

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"outbox-relay/internal/problem"
-	"outbox-relay/relay"
+	"outbox-relay/internal/status"
 )
 
 func TestCheckNamesWhatHoldsUpTheRunningRelay(t *testing.T) {
@@ -14,19 +14,19 @@ func TestCheckNamesWhatHoldsUpTheRunningRelay(t *testing.T) {
 	minor := problem.Problem{What: "the audit is behind"}
 	for _, c := range []struct {
 		name   string
-		status relay.Status
+		status status.Status
 		want   []string
 	}{
-		{"no problem", relay.Status{}, nil},
-		{"rows still flow", relay.Status{Problems: []problem.Problem{minor}}, nil},
+		{"no problem", status.Status{}, nil},
+		{"rows still flow", status.Status{Problems: []problem.Problem{minor}}, nil},
 		{
 			"stalled topic",
-			relay.Status{Problems: []problem.Problem{minor, stall}},
+			status.Status{Problems: []problem.Problem{minor, stall}},
 			[]string{"warning publishing: topic invoice does not exist"},
 		},
 		{
 			"halt",
-			relay.Status{Halt: &relay.HaltStatus{Message: "row 5 is too large"}, Problems: []problem.Problem{stall}},
+			status.Status{Halt: &status.Halt{Message: "row 5 is too large"}, Problems: []problem.Problem{stall}},
 			[]string{"warning halted: row 5 is too large"},
 		},
 	} {

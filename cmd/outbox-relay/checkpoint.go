@@ -17,9 +17,9 @@ import (
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/display"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/status/stored"
 	"outbox-relay/internal/support/quote"
-	"outbox-relay/relay"
 )
 
 func (a *cli) checkpointCommand() *cobra.Command {
@@ -118,10 +118,10 @@ type shownCheckpoint struct {
 	// Snapshot is the progress of the snapshot.
 	Snapshot *checkpoint.Snapshot `json:"snapshot,omitempty"`
 	// PossibleLosses record that rows may be missing from Kafka.
-	PossibleLosses []relay.PossibleLoss `json:"possible_losses,omitempty"`
+	PossibleLosses []status.PossibleLoss `json:"possible_losses,omitempty"`
 	// UpdatedRows have an UPDATE that is not published.
-	UpdatedRows []relay.UpdatedRows `json:"updated_rows,omitempty"`
-	Problems    []problem.Problem   `json:"problems,omitempty"`
+	UpdatedRows []status.UpdatedRows `json:"updated_rows,omitempty"`
+	Problems    []problem.Problem    `json:"problems,omitempty"`
 
 	resumeCommand string
 }
@@ -140,7 +140,7 @@ func (a *cli) showCheckpoints(source string, sink sinkChoice, asJSON bool) error
 		c, location, err := sink.read(ctx, one)
 		answered := isStored(err) || errors.Is(err, checkpoint.ErrNotFound)
 		if err != nil && len(asked) > 1 {
-			err = fmt.Errorf("%s: %s", one.Name, relay.Sentence(err))
+			err = fmt.Errorf("%s: %s", one.Name, status.Sentence(err))
 		}
 		if err != nil {
 			if answered {
@@ -186,10 +186,10 @@ func (s *shownCheckpoint) addProblems(c *checkpoint.Checkpoint, complete func(st
 		s.Problems = append(s.Problems, p.Completed(complete))
 	}
 	for _, l := range c.Losses {
-		s.PossibleLosses = append(s.PossibleLosses, relay.DescribeLoss(l, complete))
+		s.PossibleLosses = append(s.PossibleLosses, status.DescribeLoss(l, complete))
 	}
 	for _, n := range c.Updated {
-		s.UpdatedRows = append(s.UpdatedRows, relay.DescribeUpdated(&n, complete))
+		s.UpdatedRows = append(s.UpdatedRows, status.DescribeUpdated(&n, complete))
 	}
 }
 

@@ -14,9 +14,9 @@ import (
 	"outbox-relay/internal/app/edit"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/rowlist"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/status/stored"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 // withEveryList returns a checkpoint with a problem in each list of rows, and an incident.
@@ -58,8 +58,8 @@ sources: [{name: a, address: "127.0.0.1:1"}, {name: b, address: "127.0.0.1:2"}]
 
 	routes := http.NewServeMux()
 	routes.HandleFunc("GET /status", func(w http.ResponseWriter, _ *http.Request) {
-		_ = json.NewEncoder(w).Encode(relay.Overview{
-			Name: relayName(t), Sources: []relay.Status{{Name: relayName(t) + "-a"}, {Name: owner, Problems: problems}},
+		_ = json.NewEncoder(w).Encode(status.Overview{
+			Name: relayName(t), Sources: []status.Status{{Name: relayName(t) + "-a"}, {Name: owner, Problems: problems}},
 		})
 	})
 	routes.HandleFunc("POST /dismiss", func(w http.ResponseWriter, r *http.Request) {

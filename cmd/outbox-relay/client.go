@@ -17,8 +17,8 @@ import (
 
 	"outbox-relay/config"
 	"outbox-relay/internal/app/httpd"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/support/controltoken"
-	"outbox-relay/relay"
 )
 
 // statusTimeout is how long a relay has to respond. It is shorter than a container's health check waits.
@@ -83,7 +83,7 @@ func (a *cli) withAnyRelay(noConfig error, do func(*config.Config) error) error 
 
 // fetchStatus returns the parsed and the raw /status of the process that runs with this configuration. If the
 // configuration has no name, any relay is accepted.
-func fetchStatus(cfg *config.Config) (*relay.Overview, []byte, error) {
+func fetchStatus(cfg *config.Config) (*status.Overview, []byte, error) {
 	address := cfg.HTTP.Address
 	r, err := callRelay(cfg.HTTP, http.MethodGet, "/status", nil, statusTimeout)
 	if err != nil {
@@ -97,10 +97,10 @@ func fetchStatus(cfg *config.Config) (*relay.Overview, []byte, error) {
 		return nil, nil, fmt.Errorf("the program at http.address %s refuses the request: %.400s",
 			address, bytes.TrimSpace(r.body))
 	}
-	var v relay.Overview
+	var v status.Overview
 	err = json.Unmarshal(r.body, &v)
 	if err == nil && v.Sources == nil { // a process with one source returns just its status
-		v.Sources = make([]relay.Status, 1)
+		v.Sources = make([]status.Status, 1)
 		err = json.Unmarshal(r.body, &v.Sources[0])
 	}
 	if err != nil || r.code != http.StatusOK || v.Name == "" {

@@ -20,7 +20,7 @@ import (
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/repair/fix"
 	"outbox-relay/internal/repair/redrive"
-	"outbox-relay/internal/report"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/support/quote"
 )
 
@@ -305,7 +305,7 @@ func (d *deadLetters) redrive(ctx context.Context, q deadLetterQueue) error {
 		}
 	}
 
-	endRepair(report.Repair{Published: int64(result.Published)})
+	endRepair(status.Repair{Published: int64(result.Published)})
 
 	fails := result.Refused > 0 || failed > 0 && !d.dryRun
 	if err != nil || !fails {
@@ -320,7 +320,7 @@ func (d *deadLetters) redrive(ctx context.Context, q deadLetterQueue) error {
 
 // beginRepair lets the log of a running relay show what becomes of the queue's dead letters. Call end after the relay
 // has counted them again. end sets Resolved itself.
-func (d *deadLetters) beginRepair(q deadLetterQueue) (end func(report.Repair)) {
+func (d *deadLetters) beginRepair(q deadLetterQueue) (end func(status.Repair)) {
 	listedID := func() (id string, known bool) {
 		st, err := q.running.Status()
 		if err != nil {
@@ -336,10 +336,10 @@ func (d *deadLetters) beginRepair(q deadLetterQueue) (end func(report.Repair)) {
 
 	id, _ := listedID()
 	if d.dryRun || id == "" {
-		return func(report.Repair) {}
+		return func(status.Repair) {}
 	}
 	send := q.running.beginRepair(id)
-	return func(r report.Repair) {
+	return func(r status.Repair) {
 		id, known := listedID()
 		r.Resolved = known && id == ""
 		send(r)
@@ -383,7 +383,7 @@ func (d *deadLetters) discard(ctx context.Context, q deadLetterQueue) error {
 	if !d.dryRun && len(names) > 0 {
 		fix.Recount(ctx, q.running, problem.DeadLetters)
 	}
-	endRepair(report.Repair{Discarded: int64(len(names))})
+	endRepair(status.Repair{Discarded: int64(len(names))})
 	for _, name := range names {
 		fmt.Fprintln(d.out, name, verb)
 	}

@@ -15,9 +15,9 @@ import (
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/rowlist"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/status/stored"
 	"outbox-relay/internal/support/quote"
-	"outbox-relay/relay"
 )
 
 func (a *cli) dismissCommand() *cobra.Command {
@@ -54,7 +54,7 @@ func (a *cli) dismiss(ctx context.Context, id, source string) error {
 	case err != nil:
 		return err
 	case len(candidates) > 1:
-		owners := slices.DeleteFunc(running.Sources, func(s relay.Status) bool { return !lists(&s, id) })
+		owners := slices.DeleteFunc(running.Sources, func(s status.Status) bool { return !lists(&s, id) })
 		if len(owners) != 1 {
 			return noSingleOwner(len(owners), id, "status")
 		}
@@ -64,10 +64,10 @@ func (a *cli) dismiss(ctx context.Context, id, source string) error {
 }
 
 // lists reports whether a relay has a problem that id would dismiss. A possible loss may be listed under another.
-func lists(s *relay.Status, id string) bool {
+func lists(s *status.Status, id string) bool {
 	named := func(p problem.Problem) bool { return p.ID == id || rowlist.SameTableRows(p.ID, id) }
 	return slices.ContainsFunc(s.Problems, named) ||
-		slices.ContainsFunc(s.PossibleLosses, func(l relay.PossibleLoss) bool { return l.ID == id })
+		slices.ContainsFunc(s.PossibleLosses, func(l status.PossibleLoss) bool { return l.ID == id })
 }
 
 func noSingleOwner(owners int, id, lister string) error {

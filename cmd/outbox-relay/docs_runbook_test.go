@@ -17,8 +17,8 @@ import (
 
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/display"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 const (
@@ -183,7 +183,7 @@ func (s *sampleSite) printed(code problem.Code) string {
 	for _, constant := range sampleConstants {
 		body = constant.varying.ReplaceAllString(body, constant.text)
 	}
-	var status relay.Status
+	var status status.Status
 	sandbox.Require(s.t, json.Unmarshal([]byte(body), &status))
 
 	i := slices.IndexFunc(status.Problems, func(p problem.Problem) bool { return p.Code == code })

@@ -10,6 +10,7 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay"
 	"outbox-relay/router"
@@ -63,7 +64,7 @@ func message(err error) string {
 	if errors.As(err, new(*config.Faults)) {
 		return err.Error()
 	}
-	text := relay.Sentence(err)
+	text := status.Sentence(err)
 	if errors.Is(err, relay.ErrActive) {
 		text += "; stop that one, or leave out --no-standby to take over when it ends"
 	}

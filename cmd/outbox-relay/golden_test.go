@@ -7,15 +7,15 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/internal/mysql/lease"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/golden"
-	"outbox-relay/relay"
 )
 
 func TestStatusGolden(t *testing.T) {
 	t.Parallel()
 	golden.Check(t, "10 Complete outputs; the later sections show only the headline and the problems",
 		func(s *golden.Section) {
-			s.Print = func(w io.Writer, st *relay.Status) {
+			s.Print = func(w io.Writer, st *status.Status) {
 				if err := printStatus(w, st, time.Now()); err != nil {
 					t.Error(err)
 				}

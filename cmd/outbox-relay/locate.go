@@ -14,7 +14,7 @@ import (
 
 	"outbox-relay/config"
 	"outbox-relay/internal/app/setup"
-	"outbox-relay/relay"
+	"outbox-relay/internal/status"
 )
 
 // The configuration file and the working directory of the unit and the image.
@@ -30,7 +30,7 @@ func (a *cli) locateCheckpoint(cfg *config.Config) error {
 	if a.command == nil || slices.Contains(unconcerned, a.command.Name()) {
 		return nil
 	}
-	var running []relay.Status
+	var running []status.Status
 	if v, _, err := fetchStatus(cfg); err == nil {
 		running = v.Sources
 	}
@@ -77,7 +77,7 @@ func (a *cli) anchor(cfg *config.Config, dir string) {
 }
 
 // runningDirectory returns the directory in which the running relay resolves a relative checkpoint.path, or "".
-func runningDirectory(cfg *config.Config, running []relay.Status) string {
+func runningDirectory(cfg *config.Config, running []status.Status) string {
 	one := cfg.Each()[0]
 	dir, found := strings.CutSuffix(runningLocation(running, one.Name), "/"+filepath.Clean(one.Checkpoint.Path))
 	if !found || !hasRelativeFile(cfg) || !exists(dir+"/") {
@@ -86,7 +86,7 @@ func runningDirectory(cfg *config.Config, running []relay.Status) string {
 	return dir + "/"
 }
 
-func runningLocation(running []relay.Status, name string) string {
+func runningLocation(running []status.Status, name string) string {
 	for _, s := range running {
 		if s.Name == name {
 			return s.Checkpoint.Location

@@ -7,7 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"outbox-relay/config"
-	"outbox-relay/relay"
+	"outbox-relay/internal/status"
 )
 
 func (a *cli) pauseCommand() *cobra.Command {
@@ -61,7 +61,7 @@ func (a *cli) pauseOrResume(cfg *config.Config, verb, source string) error {
 		return err
 	}
 	for _, s := range running.Sources {
-		if s.Role != relay.RoleActive && !s.LeaseHeld {
+		if s.Role != status.RoleActive && !s.LeaseHeld {
 			return fmt.Errorf("this is not the active instance of %s; run %s on the active instance too", s.Name, verb)
 		}
 	}

@@ -12,8 +12,7 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/app/edit"
 	"outbox-relay/internal/permit"
-	"outbox-relay/internal/report"
-	"outbox-relay/relay"
+	"outbox-relay/internal/status"
 )
 
 // relayClient implements fix.Relay for one source. It prints nothing.
@@ -24,7 +23,7 @@ type relayClient struct {
 	by string
 }
 
-func (c relayClient) Status() (*relay.Status, error) {
+func (c relayClient) Status() (*status.Status, error) {
 	running, _, err := fetchStatus(c.whole)
 	if err == nil {
 		err = only(running, c.source.Name)
@@ -74,7 +73,7 @@ func (c relayClient) Dismiss(ctx context.Context, id string) error {
 
 // beginRepair holds a request to /repair open until end sends the result. Only the relay's log depends on the request,
 // so a failure is ignored: the relay may have stopped.
-func (c relayClient) beginRepair(id string) (end func(report.Repair)) {
+func (c relayClient) beginRepair(id string) (end func(status.Repair)) {
 	const longestRepair = 24 * time.Hour
 
 	body, result := io.Pipe()
@@ -86,7 +85,7 @@ func (c relayClient) beginRepair(id string) (end func(report.Repair)) {
 	}()
 	_, _ = io.WriteString(result, " ") // waits until the relay has logged the start, so that the log is in order
 
-	return func(r report.Repair) {
+	return func(r status.Repair) {
 		go func() { _ = result.CloseWithError(json.NewEncoder(result).Encode(r)) }()
 		select {
 		case <-done:

@@ -25,7 +25,7 @@ import (
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/app/start"
 	"outbox-relay/internal/app/systemd"
-	"outbox-relay/internal/report"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/relay"
 	"outbox-relay/relay/fleet"
@@ -149,13 +149,13 @@ func (a *cli) run(opts setup.RunOptions, timeout timeLimit, load func() (*config
 	// Create the relays. None of them runs yet.
 	reloader := app.NewReloader(cfg, log, &a.level, reg)
 	var members []*fleet.Member
-	var journals []*report.Journal
+	var journals []*status.Journal
 	for _, source := range sources {
 		m, err := member(cfg, source, opts, reloader, log, reg)
 		if err != nil {
 			return err
 		}
-		journal := report.NewJournal(m.Status, sourceLog(cfg, source, log))
+		journal := status.NewJournal(m.Status, sourceLog(cfg, source, log))
 		members, journals = append(members, m), append(journals, journal)
 		httpOpts.Relays = append(httpOpts.Relays, journaled{m, journal})
 	}
@@ -246,10 +246,10 @@ func (r advisingRunner) Run(ctx context.Context) error {
 type journaled struct {
 	*fleet.Member
 
-	journal *report.Journal
+	journal *status.Journal
 }
 
-func (j journaled) BeginRepair(id string) func(*report.Repair) { return j.journal.BeginRepair(id) }
+func (j journaled) BeginRepair(id string) func(*status.Repair) { return j.journal.BeginRepair(id) }
 
 func (j journaled) Dismiss(ctx context.Context, id string) (string, error) {
 	outcome, err := j.Member.Dismiss(ctx, id)
@@ -301,7 +301,7 @@ func member(
 		Exit: !several || cfg.OnHalt == config.OnHaltExit || opts.DryRun || opts.UntilCaughtUp,
 		Open: func(reg prometheus.Registerer) (fleet.Runner, error) { return runner, runner.Open(reg) },
 	})
-	sourceReg.MustRegister(&report.Gauge{Status: m.Status}, app.CertificateGauges{Runner: runner.Runner})
+	sourceReg.MustRegister(&status.Gauge{Status: m.Status}, app.CertificateGauges{Runner: runner.Runner})
 	return m, err
 }
 

@@ -5,25 +5,25 @@ import (
 	"time"
 
 	"outbox-relay/internal/problem"
-	"outbox-relay/relay"
+	"outbox-relay/internal/status"
 )
 
 func TestWaitingDoesNotEndJustBeforeAHalt(t *testing.T) {
 	t.Parallel()
-	reading := relay.Status{Role: relay.RoleActive, Ready: true}
-	halted := relay.Status{Role: relay.RoleActive}
+	reading := status.Status{Role: status.RoleActive, Ready: true}
+	halted := status.Status{Role: status.RoleActive}
 	var watch startWatch
 	for second, step := range []struct {
-		status relay.Status
+		status status.Status
 		works  bool
 	}{
 		{reading, false}, {halted, false},
 		{reading, false}, {reading, false}, {reading, true},
-		{halted, false}, {relay.Status{Role: relay.RoleActive, Ready: true, CaughtUp: true}, false}, // not counted yet
-		{relay.Status{Role: relay.RoleActive, Ready: true, CaughtUp: true, Problems: []problem.Problem{}}, true},
-		{halted, false}, {relay.Status{Role: relay.RoleStandby, Ready: true}, true},
+		{halted, false}, {status.Status{Role: status.RoleActive, Ready: true, CaughtUp: true}, false}, // not counted yet
+		{status.Status{Role: status.RoleActive, Ready: true, CaughtUp: true, Problems: []problem.Problem{}}, true},
+		{halted, false}, {status.Status{Role: status.RoleStandby, Ready: true}, true},
 	} {
-		if got := watch.works([]relay.Status{step.status}, time.Unix(int64(second), 0)); got != step.works {
+		if got := watch.works([]status.Status{step.status}, time.Unix(int64(second), 0)); got != step.works {
 			t.Errorf("second %d: works is %t", second, got)
 		}
 	}
@@ -32,9 +32,9 @@ func TestWaitingDoesNotEndJustBeforeAHalt(t *testing.T) {
 func TestWaitingIncludesTheChecksOnlyWhileTheRelayIsCaughtUp(t *testing.T) {
 	t.Parallel()
 	for caughtUp, want := range map[bool]bool{true: false, false: true} {
-		sources := []relay.Status{
-			{Role: relay.RoleActive, Ready: true, CaughtUp: caughtUp, Checking: []problem.Code{problem.RowsPending}},
-			{Role: relay.RoleStandby, Ready: true},
+		sources := []status.Status{
+			{Role: status.RoleActive, Ready: true, CaughtUp: caughtUp, Checking: []problem.Code{problem.RowsPending}},
+			{Role: status.RoleStandby, Ready: true},
 		}
 		var watch startWatch
 		watch.works(sources, time.Unix(1, 0))

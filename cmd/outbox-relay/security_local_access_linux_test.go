@@ -15,8 +15,8 @@ import (
 
 	"outbox-relay/internal/app/httpd"
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 	"outbox-relay/relay/relaytest"
 )
 
@@ -42,20 +42,20 @@ func (s *site) startAs(user int, dir string, args ...string) *child {
 }
 
 // awaitProblem returns the status and the id of its problem with that code.
-func (s *site) awaitProblem(code problem.Code) (status relay.Status, id string) {
+func (s *site) awaitProblem(code problem.Code) (st status.Status, id string) {
 	s.t.Helper()
 	sandbox.Eventually(s.t, "the problem "+string(code), func() bool {
-		status = relay.Status{}
-		if sandbox.Endpoint(s.http).Status(s.t.Context(), &status) != nil {
+		st = status.Status{}
+		if sandbox.Endpoint(s.http).Status(s.t.Context(), &st) != nil {
 			return false
 		}
-		i := slices.IndexFunc(status.Problems, func(p problem.Problem) bool { return p.Code == code })
+		i := slices.IndexFunc(st.Problems, func(p problem.Problem) bool { return p.Code == code })
 		if i >= 0 {
-			id = status.Problems[i].ID
+			id = st.Problems[i].ID
 		}
 		return i >= 0
 	})
-	return status, id
+	return st, id
 }
 
 func TestAnotherLocalUserCanNeitherDiscardDismissNorPause(t *testing.T) {
@@ -110,7 +110,7 @@ func TestAnotherLocalUserCanNeitherDiscardDismissNorPause(t *testing.T) {
 	_, id := s.awaitProblem(problem.RowsSkipped)
 	refuses("/dismiss?id="+id, "dismiss", id)
 	refuses("/pause", "pause")
-	if status, _ := s.awaitProblem(problem.RowsSkipped); status.Cause == relay.CausePaused {
+	if st, _ := s.awaitProblem(problem.RowsSkipped); st.Cause == status.CausePaused {
 		t.Error("the relay is paused")
 	}
 	holds(t, as(otherUser, 0, "status", "--wait=60s"), []string{id})

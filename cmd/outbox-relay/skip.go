@@ -13,6 +13,7 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/app"
 	"outbox-relay/internal/app/setup"
+	"outbox-relay/internal/status"
 	"outbox-relay/relay"
 )
 
@@ -93,7 +94,7 @@ func (a *cli) skip(position string, f skipFlags) error {
 	case err != nil:
 		return err
 	case len(candidates) > 1:
-		halted := slices.DeleteFunc(running.Sources, func(s relay.Status) bool {
+		halted := slices.DeleteFunc(running.Sources, func(s status.Status) bool {
 			return s.Halt == nil || s.Halt.Position != position
 		})
 		if len(halted) != 1 {
@@ -118,9 +119,9 @@ func (a *cli) skipTopic(f skipFlags) error {
 		return err
 	}
 	if len(candidates) > 1 {
-		stalled := slices.DeleteFunc(running.Sources, func(s relay.Status) bool {
+		stalled := slices.DeleteFunc(running.Sources, func(s status.Status) bool {
 			return s.Stall == nil ||
-				!slices.ContainsFunc(s.Stall.Topics, func(t relay.StalledTopic) bool { return t.Topic == f.topic })
+				!slices.ContainsFunc(s.Stall.Topics, func(t status.StalledTopic) bool { return t.Topic == f.topic })
 		})
 		if len(stalled) != 1 {
 			return fmt.Errorf("nothing was skipped: %d sources have rows waiting for topic %q; "+

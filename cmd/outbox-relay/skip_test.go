@@ -11,6 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"outbox-relay/internal/app/httpd"
+	"outbox-relay/internal/status"
 	"outbox-relay/relay"
 )
 
@@ -20,8 +21,8 @@ type haltedRelay struct {
 	name, position string
 }
 
-func (r haltedRelay) Status() relay.Status {
-	return relay.Status{Name: r.name, Halt: &relay.HaltStatus{Position: r.position}}
+func (r haltedRelay) Status() status.Status {
+	return status.Status{Name: r.name, Halt: &status.Halt{Position: r.position}}
 }
 
 func (r haltedRelay) Skip(_ context.Context, position string, how relay.SkipOptions) (string, error) {

@@ -14,8 +14,7 @@ import (
 	"outbox-relay/checkpoint/filestore"
 	"outbox-relay/config"
 	"outbox-relay/internal/app/setup"
-	"outbox-relay/relay"
-	"outbox-relay/relay/fleet"
+	"outbox-relay/internal/status"
 )
 
 // A command that reaches a standby names the instance that saved the checkpoint. It never calls that one: whoever can
@@ -47,7 +46,7 @@ func (a *cli) pointToActive(failure error, source string) error {
 }
 
 // lastSaves returns for each source a sentence that names its active instance, or "". It is not escaped.
-func lastSaves(cfg *config.Config, sources []relay.Status) []string {
+func lastSaves(cfg *config.Config, sources []status.Status) []string {
 	ctx, cancel := context.WithTimeout(context.Background(), lastSaveTimeout)
 	defer cancel()
 	each, saves := cfg.Each(), make([]string, len(sources))
@@ -70,15 +69,15 @@ func lastSaves(cfg *config.Config, sources []relay.Status) []string {
 }
 
 // standsBy reports whether another instance leads. A lone relay has the role of a standby too, until it can work.
-func standsBy(s *relay.Status) bool {
-	mayBeAlone := []relay.Cause{relay.CauseStarting, relay.CauseLock, relay.CauseFrozen, fleet.CauseFailed}
-	return s.Role == relay.RoleStandby && !s.LeaseHeld && !slices.Contains(mayBeAlone, s.Cause)
+func standsBy(s *status.Status) bool {
+	mayBeAlone := []status.Cause{status.CauseStarting, status.CauseLock, status.CauseFrozen, status.CauseFailed}
+	return s.Role == status.RoleStandby && !s.LeaseHeld && !slices.Contains(mayBeAlone, s.Cause)
 }
 
 // checkpointOf reads the checkpoint that a running relay uses, if it is a file or one of the configurations has it.
 // It never logs in to MySQL, and uses what the standby has read instead. Otherwise a few runs of status with an
 // outdated password would lock the account.
-func checkpointOf(ctx context.Context, each []*config.Config, s *relay.Status) (*checkpoint.Checkpoint, error) {
+func checkpointOf(ctx context.Context, each []*config.Config, s *status.Status) (*checkpoint.Checkpoint, error) {
 	if filepath.IsAbs(s.Checkpoint.Location) {
 		return filestore.Read(s.Checkpoint.Location, s.Name)
 	}

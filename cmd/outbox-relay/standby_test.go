@@ -5,15 +5,15 @@ import (
 	"net/http"
 	"testing"
 
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 func TestCommandsAtAStandby(t *testing.T) {
 	t.Parallel()
 	s := newPrintSite(t, "mysql")
 	s.awaitReadyz(s.start("run", s.store), http.StatusOK, "active")
-	var active relay.Status
+	var active status.Status
 	sandbox.Require(t, json.Unmarshal([]byte(s.awaitPage("/status", "instance")), &active))
 	standby := &site{t: t, dir: s.dir, http: sandbox.ReserveAddr(t)}
 	address := "--set=http.address=" + standby.http

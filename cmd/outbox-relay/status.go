@@ -13,9 +13,8 @@ import (
 
 	"outbox-relay/config"
 	"outbox-relay/internal/problem/display"
-	"outbox-relay/internal/report"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/support/quote"
-	"outbox-relay/relay"
 )
 
 func (a *cli) statusCommand() *cobra.Command {
@@ -112,7 +111,7 @@ func (a *cli) status(cfg *config.Config, source string, asJSON bool) error {
 	return err
 }
 
-func (a *cli) printSources(cfg *config.Config, sources []relay.Status) error {
+func (a *cli) printSources(cfg *config.Config, sources []status.Status) error {
 	saves := lastSaves(cfg, sources)
 	for i := range sources {
 		if i > 0 {
@@ -132,13 +131,13 @@ func (a *cli) printSources(cfg *config.Config, sources []relay.Status) error {
 }
 
 // only leaves the relay that --source names, or all if name is empty.
-func only(v *relay.Overview, name string) error {
+func only(v *status.Overview, name string) error {
 	if name == "" {
 		return nil
 	}
 	for _, s := range v.Sources {
 		if s.Name == name || s.Entry == name || s.Name == v.Name+"-"+name {
-			v.Sources = []relay.Status{s}
+			v.Sources = []status.Status{s}
 			return nil
 		}
 	}
@@ -146,21 +145,21 @@ func only(v *relay.Overview, name string) error {
 }
 
 // printStatus prints the problems, and then one fact per line. Text from rows and servers is escaped.
-func printStatus(w io.Writer, s *relay.Status, now time.Time) error {
+func printStatus(w io.Writer, s *status.Status, now time.Time) error {
 	var b strings.Builder
 	list := s.Problems
-	fmt.Fprintf(&b, "%s: %s\n\n", quote.Terminal(s.Name), report.Headline(s, list))
+	fmt.Fprintf(&b, "%s: %s\n\n", quote.Terminal(s.Name), status.Headline(s, list))
 	display.Problems(&b, list)
 	line := display.Labelled(&b, 0, 12)
 	line("relay", "%s (%s), up %s", s.Name, s.Instance, spanSince(now, s.StartedAt))
 	if s.Version != "" {
 		line("version", "%s", s.Version)
 	}
-	line("role", "%s", report.Role(s))
+	line("role", "%s", status.RoleText(s))
 	switch {
 	case s.Ready:
 		line("ready", "yes")
-	case s.Cause == relay.CauseStarting:
+	case s.Cause == status.CauseStarting:
 		display.Message(line, "ready", "no: "+s.Reason)
 	default:
 		line("ready", "no")
@@ -168,7 +167,7 @@ func printStatus(w io.Writer, s *relay.Status, now time.Time) error {
 	if s.Sink.Type != "" {
 		line("sink", "%s", s.Sink.Type)
 	}
-	if s.Role == relay.RoleActive {
+	if s.Role == status.RoleActive {
 		polling := s.Source.Mode == "poll"
 		line("lag", "%s, %s", spanOfSeconds(s.LagSeconds), progressText(s))
 		if delay := s.Source.ReplicaDelaySeconds; delay > 0 {
@@ -211,7 +210,7 @@ func printStatus(w io.Writer, s *relay.Status, now time.Time) error {
 	return err
 }
 
-func printAudit(line func(string, string, ...any), a *relay.AuditStatus) {
+func printAudit(line func(string, string, ...any), a *status.Audit) {
 	if a == nil {
 		return
 	}
@@ -225,7 +224,7 @@ func printAudit(line func(string, string, ...any), a *relay.AuditStatus) {
 	}
 }
 
-func printCleanup(line func(string, string, ...any), s *relay.Status, now time.Time) {
+func printCleanup(line func(string, string, ...any), s *status.Status, now time.Time) {
 	label, c := "cleanup", s.Cleanup
 	if c.WaitsFor != "" {
 		line(label, "has waited for %s: %s", spanSince(now, c.WaitingSince), c.WaitsFor.Words())
@@ -239,7 +238,7 @@ func printCleanup(line func(string, string, ...any), s *relay.Status, now time.T
 // behindSeconds is the lag from which a relay is catching up, here and on the status page.
 const behindSeconds = 5
 
-func progressText(s *relay.Status) string {
+func progressText(s *status.Status) string {
 	switch {
 	case s.Halted != "":
 		return "halted"
@@ -247,7 +246,7 @@ func progressText(s *relay.Status) string {
 		return "on this instance only; a standby may be up to date"
 	case s.Snapshot != nil:
 		return "taking a snapshot"
-	case s.CaughtUp && report.WaitsForKafka(s):
+	case s.CaughtUp && status.WaitsForKafka(s):
 		return "all rows read, waiting for Kafka"
 	case !s.Ready:
 		return "rows may be waiting"
@@ -257,7 +256,7 @@ func progressText(s *relay.Status) string {
 	return "still catching up"
 }
 
-func snapshotText(x *relay.SnapshotStatus) string {
+func snapshotText(x *status.Snapshot) string {
 	const binlogFollows = "; the binlog is read afterwards"
 
 	text := quote.Count(x.Rows, "row") + " read"
@@ -280,7 +279,7 @@ func snapshotText(x *relay.SnapshotStatus) string {
 	return text + binlogFollows
 }
 
-func printCheckpoint(line func(string, string, ...any), s *relay.Status, now time.Time) {
+func printCheckpoint(line func(string, string, ...any), s *status.Status, now time.Time) {
 	c := s.Checkpoint
 	line("checkpoint", "%s", c.GTIDSet)
 	if c.BinlogFile != "" {

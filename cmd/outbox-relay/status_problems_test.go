@@ -20,9 +20,9 @@ import (
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/problem/rowlist"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/status/stored"
 	"outbox-relay/internal/support/quote"
-	"outbox-relay/relay"
 )
 
 const hostile = "x'; touch owned #<b>\x1b[2J\n$(id)"
@@ -30,13 +30,13 @@ const hostile = "x'; touch owned #<b>\x1b[2J\n$(id)"
 type shownRelay struct {
 	httpd.Relay
 
-	status relay.Status
+	status status.Status
 }
 
-func (r shownRelay) Status() relay.Status { return r.status }
+func (r shownRelay) Status() status.Status { return r.status }
 
 // render returns what status prints and the page shows.
-func render(t *testing.T, s relay.Status) (terminal, page string) {
+func render(t *testing.T, s status.Status) (terminal, page string) {
 	t.Helper()
 	var out strings.Builder
 	if err := printStatus(&out, &s, time.Now()); err != nil {
@@ -108,7 +108,7 @@ func TestEveryCodeIsRenderedAndHasARunbookSection(t *testing.T) {
 			Code: code, Reason: hostile, What: "what " + hostile, Effects: []string{"effect " + hostile},
 			Steps: problem.Steps{problem.Run(problem.GiveUp, "step "+hostile, command)},
 		}})
-		terminal, page := render(t, relay.Status{Name: "orders", Role: relay.RoleActive, Ready: true, Problems: list})
+		terminal, page := render(t, status.Status{Name: "orders", Role: status.RoleActive, Ready: true, Problems: list})
 		if strings.Contains(terminal+page, "\x1b") || strings.Contains(terminal, "\n$(id)") ||
 			strings.Contains(page, "#<b>") {
 			t.Errorf("%s: the text does not stay text:\n%s\n%s", code, terminal, page)
@@ -147,8 +147,8 @@ func TestPrintedCommandsLeadToTheirRelay(t *testing.T) {
 	for _, p := range []problem.Problem{
 		stored.Problems(&checkpoint.Checkpoint{Updated: rowlist.List{*notice}})[0].Completed(advisedRun.CompleteAdvice),
 		stored.OfSkipped(notice).Completed(advisedRun.CompleteAdvice),
-		relay.DescribeLoss(loss.Loss{ID: "1", Reason: loss.Audit, Rows: rows}, advisedRun.CompleteAdvice).Problem(),
-		relay.DescribeLoss(loss.Loss{ID: "2", Rewind: time.Now()}, advisedRun.CompleteAdvice).Problem(),
+		status.DescribeLoss(loss.Loss{ID: "1", Reason: loss.Audit, Rows: rows}, advisedRun.CompleteAdvice).Problem(),
+		status.DescribeLoss(loss.Loss{ID: "2", Rewind: time.Now()}, advisedRun.CompleteAdvice).Problem(),
 		problem.New("", "", problem.RepublishStep(""), problem.GrantsStep()).Completed(advisedRun.CompleteAdvice),
 	} {
 		for _, step := range p.Steps {
@@ -165,8 +165,8 @@ func TestThePageOffersToPublishUpdatedRowsBeforeItOffersToDismissThem(t *testing
 	notice := &rowlist.List{}.WithAtMost(rowlist.MaxRows, []rowlist.Entry{
 		{Table: "shop.o", ID: "2", Rows: 1},
 	}, time.Now())[0]
-	u := relay.DescribeUpdated(notice, strings.Clone)
-	_, page := render(t, relay.Status{
+	u := status.DescribeUpdated(notice, strings.Clone)
+	_, page := render(t, status.Status{
 		Problems: problem.List("", stored.Problems(&checkpoint.Checkpoint{Updated: rowlist.List{*notice}})),
 	})
 	holds(t, page, []string{"<pre>" + u.Publish + "</pre>", `<pre class="minor">` + u.Dismiss + "</pre>"})
@@ -186,6 +186,6 @@ func TestStepsWorkWhereStatusWasRun(t *testing.T) {
 func TestTheHeadlineDoesNotSayPublishingEarlyInAnOutage(t *testing.T) {
 	t.Parallel()
 	list := []problem.Problem{problem.New(problem.MySQLUnavailable, "nothing listens")}
-	terminal, _ := render(t, relay.Status{Name: "orders", Role: relay.RoleActive, Ready: true, Problems: list})
+	terminal, _ := render(t, status.Status{Name: "orders", Role: status.RoleActive, Ready: true, Problems: list})
 	holds(t, terminal, []string{"orders: reconnecting. 1 problem."})
 }

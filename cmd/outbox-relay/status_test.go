@@ -13,14 +13,14 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
-	"outbox-relay/relay"
+	"outbox-relay/internal/status"
 )
 
 func TestStatusEscapesControlCharacters(t *testing.T) {
 	t.Parallel()
 	const text = "a\x1b[2J\r\nready        yes"
-	s := &relay.Status{
-		Name: "orders", Role: relay.RoleActive, Snapshot: &relay.SnapshotStatus{Table: text},
+	s := &status.Status{
+		Name: "orders", Role: status.RoleActive, Snapshot: &status.Snapshot{Table: text},
 		Problems: []problem.Problem{
 			{Code: problem.MySQLUnavailable, What: "not ready: " + text, Blocks: true},
 			{Code: problem.TopicStalled, What: text, Blocks: true}, {Code: problem.SourceWarning, What: text},
@@ -37,14 +37,14 @@ func TestStatusEscapesControlCharacters(t *testing.T) {
 
 func TestStatusSaysThatNewRowsWaitForASnapshot(t *testing.T) {
 	t.Parallel()
-	for want, x := range map[string]*relay.SnapshotStatus{
+	for want, x := range map[string]*status.Snapshot{
 		"examined 2000000 of about 8000000 rows, about 1m30s left": {
 			Remaining: 4_000_000, Examined: 2_000_000, ToExamine: 8_000_000, SearchSeconds: 90,
 		},
 		"about 5990 rows to come at 100 per second, about 60 s left": {Rows: 10, Remaining: 5990, Rate: 100},
 	} {
 		var out strings.Builder
-		s := &relay.Status{Role: relay.RoleActive, Ready: true, Snapshot: x}
+		s := &status.Status{Role: status.RoleActive, Ready: true, Snapshot: x}
 		if err := printStatus(&out, s, time.Now()); err != nil {
 			t.Fatal(err)
 		}
@@ -54,8 +54,8 @@ func TestStatusSaysThatNewRowsWaitForASnapshot(t *testing.T) {
 
 func TestStatusPrintsWarningsReplicaDelayAndTheCommandOfAHalt(t *testing.T) {
 	t.Parallel()
-	s := &relay.Status{
-		Role: relay.RoleActive, Source: relay.SourceStatus{ReplicaDelaySeconds: 90},
+	s := &status.Status{
+		Role: status.RoleActive, Source: status.Source{ReplicaDelaySeconds: 90},
 		Problems: []problem.Problem{
 			problem.New(problem.Halted, "halted", problem.Run(problem.GiveUp, "to discard it, run", "outbox-relay skip x#1")),
 			problem.New(problem.SourceWarning, "table app.o does not exist"),
@@ -72,8 +72,8 @@ func TestStatusPrintsWarningsReplicaDelayAndTheCommandOfAHalt(t *testing.T) {
 
 func TestStatusPrintsAPossibleLossOnceWithEachCommandOnItsOwnLine(t *testing.T) {
 	t.Parallel()
-	l := relay.DescribeLoss(loss.Loss{ID: "9f2c41d7", Reason: loss.Purged, Detail: "binlogs are gone"}, nil)
-	s := &relay.Status{PossibleLosses: []relay.PossibleLoss{l}, Problems: []problem.Problem{l.Problem()}}
+	l := status.DescribeLoss(loss.Loss{ID: "9f2c41d7", Reason: loss.Purged, Detail: "binlogs are gone"}, nil)
+	s := &status.Status{PossibleLosses: []status.PossibleLoss{l}, Problems: []problem.Problem{l.Problem()}}
 	var out strings.Builder
 	if err := printStatus(&out, s, time.Now()); err != nil {
 		t.Fatal(err)
@@ -87,8 +87,8 @@ func TestStatusPrintsAPossibleLossOnceWithEachCommandOnItsOwnLine(t *testing.T) 
 
 func TestAnErrorThatHasEndedIsNotShown(t *testing.T) {
 	t.Parallel()
-	terminal, page := render(t, relay.Status{
-		Name: "orders", Role: relay.RoleActive, Ready: true, Problems: []problem.Problem{}, LastError: "start the broker",
+	terminal, page := render(t, status.Status{
+		Name: "orders", Role: status.RoleActive, Ready: true, Problems: []problem.Problem{}, LastError: "start the broker",
 	})
 	wantCount(t, terminal+page, "start the broker", 0)
 }

@@ -11,8 +11,7 @@ import (
 
 	"outbox-relay/config"
 	"outbox-relay/internal/problem"
-	"outbox-relay/internal/report"
-	"outbox-relay/relay"
+	"outbox-relay/internal/status"
 	"outbox-relay/relay/fleet"
 )
 
@@ -71,7 +70,7 @@ func (l *timeLimit) awaitReady(cfg *config.Config, source string) error {
 	return nil
 }
 
-func isReloading(s relay.Status) bool { return slices.Contains(s.Checking, problem.ReloadFailed) }
+func isReloading(s status.Status) bool { return slices.Contains(s.Checking, problem.ReloadFailed) }
 
 // settleTime is how long a relay that has not caught up must stay ready. It may halt at its first row.
 const settleTime = 2 * time.Second
@@ -81,17 +80,17 @@ type startWatch struct{ readySince time.Time }
 
 // works reports whether all sources are ready, and have either caught up or stayed ready for settleTime. A source
 // that has caught up must also have finished checking for problems. One that is behind could need hours for that.
-func (w *startWatch) works(sources []relay.Status, now time.Time) bool {
+func (w *startWatch) works(sources []status.Status, now time.Time) bool {
 	busy, checking := false, false
 	for _, s := range sources {
 		if !s.Ready {
 			w.readySince = time.Time{}
 			return false
 		}
-		if s.Role == relay.RoleActive && (!s.CaughtUp || s.Sink.InFlightRecords > 0 || s.Problems == nil) {
+		if s.Role == status.RoleActive && (!s.CaughtUp || s.Sink.InFlightRecords > 0 || s.Problems == nil) {
 			busy = true
 		}
-		checking = checking || s.CaughtUp && report.IsStillChecking(&s)
+		checking = checking || s.CaughtUp && status.IsStillChecking(&s)
 	}
 	if w.readySince.IsZero() {
 		w.readySince = now
@@ -129,7 +128,7 @@ func waitReasons(members []*fleet.Member) string {
 			reason = strings.Join(s.Sink.Stalled, "; ")
 		case !s.Ready:
 			reason = s.Reason
-		case s.Role != relay.RoleActive:
+		case s.Role != status.RoleActive:
 			reason = "another relay of this name is active"
 		}
 		if !strings.Contains(reason, s.LastError) {

@@ -10,10 +10,10 @@ import (
 
 	"outbox-relay/internal/app/check"
 	"outbox-relay/internal/mysql/lease"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/relay"
-	"outbox-relay/relay/fleet"
 )
 
 // PodProbe decides whether a process may replace another, as in a rollout or an eviction. It passes if no source shows
@@ -42,7 +42,7 @@ func (p *PodProbe) Run(ctx context.Context) {
 }
 
 // Ready takes the sources' statuses, in the order of Reloader.Add. Its error names no row. It does no I/O.
-func (p *PodProbe) Ready(statuses []relay.Status) error {
+func (p *PodProbe) Ready(statuses []status.Status) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	var problems []error
@@ -91,25 +91,25 @@ type probedSource struct {
 	last   sourceState
 }
 
-func (s *probedSource) classify(st *relay.Status, reach lease.Reach) sourceState {
+func (s *probedSource) classify(st *status.Status, reach lease.Reach) sourceState {
 	s.worked = s.worked || st.Ready || !st.LastAckedAt.IsZero()
 	switch {
 	case st.Ready:
 		s.found.Store(nil)
 		return sourceAble
-	case reach == lease.Denied, st.Cause == relay.CauseFrozen:
+	case reach == lease.Denied, st.Cause == status.CauseFrozen:
 		return sourceUnable
 	case reach.Unreachable():
 		return s.classifyUnreachable(reach)
-	case st.Misconfigured, st.Cause == relay.CauseKafka, st.Cause == fleet.CauseFailed:
+	case st.Misconfigured, st.Cause == status.CauseKafka, st.Cause == status.CauseFailed:
 		return sourceUnable
-	case st.Cause == relay.CauseStarting: // also during a takeover or a reload, and when a server is back
+	case st.Cause == status.CauseStarting: // also during a takeover or a reload, and when a server is back
 		return s.last
 	case st.LeaseHeld:
 		return s.classifyLeader(st)
 	case s.worked:
 		return sourceAble
-	case st.Cause == relay.CauseSource: // such as read-only; the leader holds the lease on the same server
+	case st.Cause == status.CauseSource: // such as read-only; the leader holds the lease on the same server
 		return sourceExcused
 	}
 	return sourceUnable
@@ -128,15 +128,15 @@ func (s *probedSource) classifyUnreachable(reach lease.Reach) sourceState {
 }
 
 // classifyLeader applies a standby's checks to a leader that is not publishing.
-func (s *probedSource) classifyLeader(st *relay.Status) sourceState {
+func (s *probedSource) classifyLeader(st *status.Status) sourceState {
 	async.Notify(s.wake)
 	found := s.found.Load()
 	switch {
 	case found == nil:
 		return s.last
-	case found.Misconfigured, found.Cause == relay.CauseKafka:
+	case found.Misconfigured, found.Cause == status.CauseKafka:
 		return sourceUnable
-	case st.Cause == relay.CausePaused:
+	case st.Cause == status.CausePaused:
 		return sourceAble
 	case s.worked, s.last == sourceExcused: // after a takeover, the last leader's announcement can linger
 		return sourceExcused
@@ -172,7 +172,7 @@ func (s *probedSource) check(ctx context.Context) {
 	switch {
 	case ctx.Err() != nil:
 	case err != nil:
-		s.found.Store(&relay.Obstacle{Cause: relay.CauseConfig, Reason: err.Error(), Misconfigured: true})
+		s.found.Store(&relay.Obstacle{Cause: status.CauseConfig, Reason: err.Error(), Misconfigured: true})
 	default:
 		s.found.Store(new(obstacleOf(report)))
 	}

@@ -13,6 +13,7 @@ import (
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/checks"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay"
 	"outbox-relay/router"
@@ -30,9 +31,9 @@ func wireStandby(o *relay.Options, cfg *config.Config, f setup.RunOptions) {
 		report, stored, err := check.Requirements(ctx, cfg, f)
 		switch {
 		case err != nil:
-			return relay.Obstacle{Cause: relay.CauseConfig, Reason: err.Error(), Misconfigured: true}
+			return relay.Obstacle{Cause: status.CauseConfig, Reason: err.Error(), Misconfigured: true}
 		case ctx.Err() != nil:
-			return relay.Obstacle{Cause: relay.CauseStarting,
+			return relay.Obstacle{Cause: status.CauseStarting,
 				Reason: "the checks of this standby timed out and are being repeated"}
 		}
 		store.last.Store(stored)
@@ -80,15 +81,15 @@ func obstacleOf(report *preflight.Report) relay.Obstacle {
 	}
 	switch {
 	case item.ID.Part == checks.Relay:
-		found.Cause = relay.CauseName
+		found.Cause = status.CauseName
 	case found.Misconfigured:
-		found.Cause = relay.CauseConfig
+		found.Cause = status.CauseConfig
 	case item.ID.Part == checks.Kafka, item.ID.Part == checks.Registry:
-		found.Cause = relay.CauseKafka
+		found.Cause = status.CauseKafka
 	case item.ID.Part == checks.Checkpoint:
-		found.Cause = relay.CauseCheckpoint
+		found.Cause = status.CauseCheckpoint
 	default:
-		found.Cause = relay.CauseSource
+		found.Cause = status.CauseSource
 	}
 	return found
 }

@@ -8,14 +8,14 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/app/preflight"
 	"outbox-relay/internal/problem/checks"
-	"outbox-relay/relay"
+	"outbox-relay/internal/status"
 )
 
 func TestAStandbysCauseDoesNotDependOnDisplayedNames(t *testing.T) {
 	t.Parallel()
-	for part, want := range map[checks.Part]relay.Cause{
-		checks.Relay: relay.CauseName, checks.Source: relay.CauseSource, checks.Marking: relay.CauseSource,
-		checks.Kafka: relay.CauseKafka, checks.Registry: relay.CauseKafka, checks.Checkpoint: relay.CauseCheckpoint,
+	for part, want := range map[checks.Part]status.Cause{
+		checks.Relay: status.CauseName, checks.Source: status.CauseSource, checks.Marking: status.CauseSource,
+		checks.Kafka: status.CauseKafka, checks.Registry: status.CauseKafka, checks.Checkpoint: status.CauseCheckpoint,
 	} {
 		item := preflight.Item{ID: checks.ID{Part: part}, Area: "kafka", State: preflight.Failed, Effect: preflight.Outage}
 		if got := obstacleOf(&preflight.Report{Items: []preflight.Item{item}}).Cause; got != want {

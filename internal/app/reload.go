@@ -25,8 +25,8 @@ import (
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/checks"
 	"outbox-relay/internal/readback/audit"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/table/gaps"
-	"outbox-relay/relay"
 )
 
 var (
@@ -196,7 +196,7 @@ func (r *Reloader) apply(ctx context.Context, changed map[*Runner]*config.Config
 
 // reportFailure logs and counts a failed reload, and keeps the error for the status.
 func (r *Reloader) reportFailure(log *slog.Logger, err error) {
-	log.Error("reload failed; the previous configuration keeps running", "err", relay.Sentence(err))
+	log.Error("reload failed; the previous configuration keeps running", "err", status.Sentence(err))
 	failure := problem.From(problem.ReloadFailed, err)
 	failure.What = strings.Join(strings.Fields(failure.What), " ")
 	r.failure.Store(&failure)
@@ -254,7 +254,7 @@ func (r *Runner) retryHalt(ctx context.Context) {
 		err = errors.New("earlier rows still wait for Kafka, and the source may not have them again")
 	}
 	if err != nil {
-		r.log.Warn("not retrying the halt", "err", relay.Sentence(err))
+		r.log.Warn("not retrying the halt", "err", status.Sentence(err))
 		return
 	}
 

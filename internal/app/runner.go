@@ -18,7 +18,7 @@ import (
 	"outbox-relay/internal/mysql/lease"
 	"outbox-relay/internal/permit"
 	"outbox-relay/internal/problem"
-	"outbox-relay/internal/report"
+	"outbox-relay/internal/status"
 	"outbox-relay/relay"
 )
 
@@ -164,7 +164,7 @@ func (r *Runner) current() *relay.Relay {
 }
 
 // Status returns the relay's status, and adds the problems that only the runner knows about, such as a failed reload.
-func (r *Runner) Status() relay.Status {
+func (r *Runner) Status() status.Status {
 	// Read r.reloading before r.reloadError. A reload stores its error and then clears the flag, so the opposite order
 	// could miss both.
 	reloading := r.reloading.Load()
@@ -186,7 +186,7 @@ func (r *Runner) Status() relay.Status {
 	if failure := r.reloadError.Load(); failure != nil {
 		reason := failure.Line()
 		s.ReloadError, s.LastError = reason, cmp.Or(s.LastError, "the last reload failed: "+reason)
-		more = append(more, report.ReloadFailed(failure.What, failure.Steps...))
+		more = append(more, status.ReloadFailed(failure.What, failure.Steps...))
 	}
 
 	if len(more)+len(misfits) > 0 {

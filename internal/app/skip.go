@@ -10,6 +10,7 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/config"
 	"outbox-relay/internal/app/setup"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/relay"
 )
@@ -65,11 +66,11 @@ func awaitHalt(ctx context.Context, r *relay.Relay) error {
 		switch s := r.Status(); {
 		case s.Halt != nil:
 			return nil
-		case s.Cause == relay.CausePaused:
+		case s.Cause == status.CausePaused:
 			return errors.New("nothing was skipped: the relay is paused, not halted")
 		case s.CaughtUp && s.Sink.InFlightTransactions == 0:
 			return errors.New("nothing was skipped: the relay is not halted; it has caught up with the source")
-		case s.Ready && s.Role == relay.RoleActive:
+		case s.Ready && s.Role == status.RoleActive:
 			working = time.Now()
 		case time.Since(working) < skipPatience: // a supervisor may be restarting the relay into the same halt
 		case s.Ready:

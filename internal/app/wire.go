@@ -12,6 +12,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/checkpoint/kafkastore"
@@ -20,14 +21,15 @@ import (
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/app/start"
 	"outbox-relay/internal/cleanup"
-	"outbox-relay/internal/kafka/txn"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/lease"
+	"outbox-relay/internal/poison"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/sink"
 	"outbox-relay/internal/snapshot"
 	"outbox-relay/internal/tracing"
 	"outbox-relay/relay"
-	"outbox-relay/relay/kafkasink"
 	"outbox-relay/router"
 )
 
@@ -62,7 +64,7 @@ func RelayOptions(
 		Router:        rules,
 		Encoder:       setup.Encoder(cfg),
 		Lease:         lock,
-		PoisonPolicy:  func(rule int) relay.PoisonPolicy { return setup.PoisonPolicy(cfg, rule) },
+		PoisonPolicy:  func(rule int) poison.Policy { return setup.PoisonPolicy(cfg, rule) },
 		SaveInterval:  cfg.Checkpoint.Interval,
 		Heartbeat:     cfg.Source.Heartbeat,
 		DrainTimeout:  DrainTimeout,
@@ -133,9 +135,9 @@ func wireBinlog(o *relay.Options, cfg *config.Config, flags setup.RunOptions) {
 			TempDir: setup.WritableSpoolDir(cfg),
 		})
 	}
-	o.OpenSource = func(start *gtid.Set, hooks relay.SourceHooks, reg prometheus.Registerer) (relay.Source, error) {
+	o.OpenSource = func(start *gtid.Set, hooks binlog.Hooks, reg prometheus.Registerer) (binlog.TransactionReader, error) {
 		hooks.OtherOutboxes = setup.OutboxTables(cfg) // another source may read the same server
-		return setup.OpenSource(cfg, rules, start, hooks, log, reg)
+		return setup.OpenSource(cfg, setup.WatchedTables(cfg, rules, nil, catalog.TableName{}), start, hooks, log, reg)
 	}
 }
 
@@ -167,35 +169,13 @@ func wireKafka(o *relay.Options, cfg *config.Config, store *checkpoint.Store, tr
 		*store, err = setup.OpenStore(cfg, log)
 		return *store, err
 	}
-	o.OpenSink = func(h relay.SinkHooks, reg prometheus.Registerer) (relay.Sink, error) {
+	o.OpenSink = func(h sink.Hooks, reg prometheus.Registerer) (sink.Sink, error) {
 		// The records and the checkpoint must be in one Kafka transaction, so the sink uses the store's transactional.id.
 		if k, ok := (*store).(*kafkastore.Store); ok && cfg.Kafka.Delivery == config.DeliveryExactlyOnce {
 			return newKafkaSink(cfg, h, k.Coordinator(), log, reg, tracer)
 		}
 		return newKafkaSink(cfg, h, nil, log, reg, tracer)
 	}
-}
-
-// newKafkaSink builds the sink of a session. With a coordinator, the sink publishes in Kafka transactions. Without one,
-// it delivers at least once.
-func newKafkaSink(
-	cfg *config.Config, hooks relay.SinkHooks, coordinator *txn.Coordinator, log *slog.Logger,
-	reg prometheus.Registerer, tracer *tracing.Tracer,
-) (relay.Sink, error) {
-	o := setup.KafkaOptions(cfg)
-	if tracer != nil {
-		o.Observer = tracer.Observer(cfg.Name)
-	}
-	o.Coordinator, o.Parking, o.Logger, o.Registerer = coordinator, setup.ParkingOf(cfg), log, reg
-	o.Cluster = setup.ClusterOf(cfg)
-	if setup.Points != nil {
-		o.Step = func(step string) { setup.Points(relay.Point(step)) }
-	}
-
-	if coordinator != nil {
-		return kafkasink.NewTransactional(o, hooks, cfg.Name, cfg.Checkpoint.Topic)
-	}
-	return kafkasink.New(o, hooks)
 }
 
 // addMonitor adds a task to Options.Monitor. The tasks run concurrently while the relay is active.

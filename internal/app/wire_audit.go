@@ -14,6 +14,7 @@ import (
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/kafka/kafkaread"
 	"outbox-relay/internal/readback/audit"
+	"outbox-relay/internal/readback/auditing"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
 	"outbox-relay/internal/support/stable"
@@ -54,7 +55,7 @@ func wireAudit(o *relay.Options, cfg *config.Config, flags setup.RunOptions) {
 		},
 		Logger: o.Logger, Grants: setup.DeniedGrants(cfg), Group: flags.Audits, Name: cfg.Name,
 	}
-	o.NewAuditor = func(state json.RawMessage, hooks relay.AuditHooks) relay.Auditor {
+	o.NewAuditor = func(state json.RawMessage, hooks auditing.Hooks) auditing.Auditor {
 		return audit.New(options, state, hooks)
 	}
 	o.Wiring.UnknownRowsOf = func(auditor any) wiring.UnknownRows { return auditor.(*audit.Auditor) }

@@ -12,9 +12,9 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/mysql/lease"
+	"outbox-relay/internal/sink"
 	"outbox-relay/internal/sink/stdout"
 	"outbox-relay/relay"
-	"outbox-relay/router"
 )
 
 // seededStore is the store of a run that only prints. Until that run has saved a checkpoint of its own, Load returns a
@@ -49,16 +49,6 @@ func (s *seededStore) Save(ctx context.Context, c *checkpoint.Checkpoint) error 
 	}
 	s.saved.Store(true)
 	return nil
-}
-
-// stdoutSink adapts the printer to relay.Sink.
-type stdoutSink struct{ *stdout.Sink }
-
-func (stdoutSink) Stats() relay.SinkStats { return relay.SinkStats{} }
-
-// Refuse returns p, so the poison policy applies at once: every earlier record is already acknowledged.
-func (stdoutSink) Refuse(_ context.Context, _ *router.Record, _ uint64, p *relay.Poison) error {
-	return p
 }
 
 // memoryStore keeps a dry run's position until the process ends.
@@ -115,7 +105,7 @@ func wireStdout(o *relay.Options, cfg, identity *config.Config, flags setup.RunO
 		return &seededStore{Store: store, name: identity.Name, seed: cfg}, nil
 	}
 	//nolint:unparam // the signature is that of Options.OpenSink
-	o.OpenSink = func(h relay.SinkHooks, _ prometheus.Registerer) (relay.Sink, error) {
-		return stdoutSink{stdout.New(flags.Stdout, h.Acked)}, nil
+	o.OpenSink = func(h sink.Hooks, _ prometheus.Registerer) (sink.Sink, error) {
+		return stdout.New(flags.Stdout, h.Acked), nil
 	}
 }

@@ -19,8 +19,8 @@ import (
 	"time"
 
 	"outbox-relay/internal/kafka/publisher"
+	"outbox-relay/internal/poison"
 	"outbox-relay/internal/support/quote"
-	"outbox-relay/relay"
 	"outbox-relay/router"
 )
 
@@ -74,7 +74,7 @@ func ParseLocation(text string) (Location, error) {
 // Entry describes a dead letter. It omits the value, which can be large. The embedded DeadLetterInfo has the contents
 // of the dead letter's headers: the row's table, id and position, the original topic, and the reason for the failure.
 type Entry struct {
-	relay.DeadLetterInfo
+	poison.DeadLetterInfo
 
 	Location  Location
 	Time      time.Time // the timestamp of the message, in UTC
@@ -128,8 +128,8 @@ func Group(relayName string) string { return "outbox-relay." + relayName + ".red
 // Parse reads the headers of a message, and reports whether the message is a dead letter of the named relay. Several
 // relays can share a dead-letter topic. Older releases wrote no relay name, so a dead letter without a name matches
 // every relay.
-func Parse(relayName string, message *router.Record) (relay.DeadLetterInfo, bool) {
-	info, ok := relay.ReadDeadLetter(message)
+func Parse(relayName string, message *router.Record) (poison.DeadLetterInfo, bool) {
+	info, ok := poison.ReadDeadLetter(message)
 	return info, ok && (info.Relay == "" || info.Relay == relayName)
 }
 
@@ -147,7 +147,7 @@ func (o *Options) parseEntry(message publisher.Letter) *Entry {
 		Key: string(rec.Key), ValueKept: rec.Value != nil, IdempotencyKey: IdempotencyKey(rec),
 	}
 	// Redrive publishes nothing. It only tries to rebuild the original record.
-	_, e.Unpublishable = relay.Redrive(rec)
+	_, e.Unpublishable = poison.Redrive(rec)
 	if e.ID == "" {
 		e.ID = o.rowIDOf(rec, e.Table)
 	}

@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"outbox-relay/internal/kafka/publisher"
-	"outbox-relay/relay"
+	"outbox-relay/internal/poison"
 	"outbox-relay/router"
 )
 
@@ -163,7 +163,7 @@ func (p *RedriveRun) addToBatch(ctx context.Context, e *Entry, message publisher
 		a.RepairOptions = p.plan.RepairOptions(e)
 	}
 
-	own, _ := relay.Redrive(message.Record) // own is nil after an error, which is already in e.Unpublishable
+	own, _ := poison.Redrive(message.Record) // own is nil after an error, which is already in e.Unpublishable
 	for _, rec := range []*router.Record{own, a.Corrected} {
 		if rec == nil {
 			continue

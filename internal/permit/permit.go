@@ -8,6 +8,7 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/kafka/recordsize"
+	"outbox-relay/internal/poison"
 )
 
 // This file builds the permit that fix sends to a halted relay, and carries it from the HTTP request to the relay. The
@@ -57,8 +58,8 @@ type Permit struct {
 // each stop at their own oversized row. The halt reports the row whose broker responded first, which may not be the
 // earliest. In that case the result is the first oversized row.
 func (c *Count) FirstWaitingIndex(halt int) int {
-	refused := slices.IndexFunc(c.Rows[:halt], func(r Row) bool { return r.Reason == TooLarge })
-	if refused >= 0 && c.Rows[halt].Reason == TooLarge {
+	refused := slices.IndexFunc(c.Rows[:halt], func(r Row) bool { return r.Reason == poison.TooLarge })
+	if refused >= 0 && c.Rows[halt].Reason == poison.TooLarge {
 		return refused
 	}
 	return halt

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 
+	"outbox-relay/internal/poison"
 	"outbox-relay/router"
 )
 
@@ -41,7 +42,7 @@ var ErrRowChanged = errors.New("the row has changed since it was counted")
 type Cursor struct {
 	rows         Rows                 // the permit's rows, in commit order
 	indexes      map[Insert]int       // the index of each INSERT in rows
-	oversized    map[RowPosition]bool // the rows whose reason is TooLarge
+	oversized    map[RowPosition]bool // the rows whose reason is poison.TooLarge
 	readVersions VersionReader
 
 	firstIndex int            // the index in rows to which versions[0] belongs
@@ -53,7 +54,7 @@ func NewCursor(permit *Permit, read VersionReader) *Cursor {
 	c := &Cursor{rows: permit.Rows, indexes: map[Insert]int{}, oversized: map[RowPosition]bool{}, readVersions: read}
 	for i, r := range permit.Rows {
 		c.indexes[r.Insert] = i
-		if r.Reason == TooLarge {
+		if r.Reason == poison.TooLarge {
 			c.oversized[RowPosition{r.GTID, r.Number}] = true
 		}
 	}

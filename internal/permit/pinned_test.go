@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"outbox-relay/internal/kafka/recordsize"
+	"outbox-relay/internal/poison"
 	"outbox-relay/internal/testkit/pinned"
 )
 
@@ -16,6 +17,6 @@ func TestPinnedPermit(t *testing.T) {
 	pinned.JSON(t, []any{Permit{}, Row{}, recordsize.Limit{}}, `
 		[{"rows":null,"through":null},{"table":"","gtid":"","number":0,"commit_micros":0,"reason":"","state":""},
 		{"bytes":0}]`)
-	pinned.JSON(t, []any{Corrected, AlreadyPublished, StillPoison, Gone, TooLarge, Stalled}, `
+	pinned.JSON(t, []any{Corrected, AlreadyPublished, StillPoison, Gone, poison.TooLarge, Stalled}, `
 		["corrected","sent","still_bad","gone","too_large","stalled"]`)
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"outbox-relay/internal/poison"
 	"outbox-relay/router"
 )
 
@@ -15,7 +16,7 @@ var states = map[rune]State{'c': Corrected, 's': AlreadyPublished, 'b': StillPoi
 // rowsOf returns a row for each letter of states. Their ids count from 0.
 func rowsOf(letters string) (rows Rows) {
 	for n, letter := range letters {
-		insert := Insert{Name{Table: "app.o", ID: strconv.Itoa(n)}, "g", n, 5, router.ReasonNullKey}
+		insert := Insert{poison.Name{Table: "app.o", ID: strconv.Itoa(n)}, "g", n, 5, router.ReasonNullKey}
 		rows = append(rows, Row{Insert: insert, State: states[letter], Sum: 1})
 	}
 	return rows

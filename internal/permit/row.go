@@ -14,36 +14,24 @@ import (
 	"strconv"
 
 	"outbox-relay/binlog"
+	"outbox-relay/internal/poison"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/table/rowid"
 	"outbox-relay/router"
 )
 
-// Name identifies a row in its table, by the primary key.
-type Name struct {
-	Table string `json:"table"`
-	// Key has the names of the primary key's columns, joined into one string by loss.ID. It is empty if the key is the
-	// column id.
-	Key string `json:"key,omitempty"`
-	// ID has the values of those columns, joined in the same way. It is empty if the row has no key.
-	ID string `json:"id,omitempty"`
-}
-
 // NameOf returns the Name of a row that was read from the binlog.
-func NameOf(row *binlog.Row) Name {
-	name := Name{Table: router.TableName{Schema: row.Table.Schema, Name: row.Table.Name}.String()}
+func NameOf(row *binlog.Row) poison.Name {
+	name := poison.Name{Table: router.TableName{Schema: row.Table.Schema, Name: row.Table.Name}.String()}
 	if named, ok := rowid.Of(name.Table, row.Table.Columns, row.Cells); ok {
 		name.Key, name.ID = loss.ID(named.Key...), named.IDs.String()
 	}
 	return name
 }
 
-// These are the reasons for counting a row although its rule produces a valid record. All other reasons come from the
-// router.
-const (
-	TooLarge router.Reason = "too_large" // the record exceeds its topic's size limit; a halt uses the same text
-	Stalled  router.Reason = "stalled"   // the record is waiting for a stalled topic
-)
+// Stalled is the reason for counting a row whose valid record is waiting for a stalled topic. The other reasons are
+// poison.TooLarge and those of the router.
+const Stalled router.Reason = "stalled"
 
 // RowPosition locates a row in the binlog. It is comparable, so it can be the key of a map.
 type RowPosition struct {
@@ -53,7 +41,7 @@ type RowPosition struct {
 
 // Insert identifies the INSERT of a poison row in the binlog. A permit applies to a row only if all fields match.
 type Insert struct {
-	Name
+	poison.Name
 
 	GTID   string `json:"gtid"`
 	Number int    `json:"number"` // of the row within its transaction
@@ -115,10 +103,10 @@ func (rows Rows) Index(position string) int {
 // ByTable returns the ids of the rows, grouped by table and key columns, in no particular order. It omits rows that
 // have no key.
 func (rows Rows) ByTable() []loss.Rows {
-	ids := map[Name][]string{}
+	ids := map[poison.Name][]string{}
 	for _, r := range rows {
 		if r.ID != "" {
-			table := Name{Table: r.Table, Key: r.Key}
+			table := poison.Name{Table: r.Table, Key: r.Key}
 			ids[table] = append(ids[table], r.ID)
 		}
 	}

@@ -16,6 +16,7 @@ import (
 
 	"outbox-relay/internal/permit"
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/relay"
 )
@@ -23,7 +24,7 @@ import (
 // Runner is what a Member runs. *relay.Relay implements it.
 type Runner interface {
 	Run(ctx context.Context) error
-	Status() relay.Status
+	Status() status.Status
 	Pause(ctx context.Context) (string, error)
 	Resume(ctx context.Context) (string, error)
 	Skip(ctx context.Context, position string, how relay.SkipOptions) (string, error)
@@ -134,7 +135,7 @@ func (m *Member) run(ctx context.Context) error {
 		m.mu.Lock()
 		m.failure = err
 		m.mu.Unlock()
-		m.opts.Logger.Error("failed; retrying", "err", relay.Sentence(err), "in", wait.Round(time.Millisecond).String())
+		m.opts.Logger.Error("failed; retrying", "err", status.Sentence(err), "in", wait.Round(time.Millisecond).String())
 		if backoff.Sleep(ctx, wait) != nil {
 			return nil
 		}
@@ -154,25 +155,22 @@ func (m *Member) runOnce(ctx context.Context) error {
 	return m.relay.Run(ctx)
 }
 
-// CauseFailed is the cause of a member whose relay has failed and will be restarted soon.
-const CauseFailed relay.Cause = "failed"
-
 // Status returns the status of the relay. After a failure, the status reports that failure and the pending restart.
-func (m *Member) Status() relay.Status {
+func (m *Member) Status() status.Status {
 	m.mu.Lock()
 	r, failure := m.relay, m.failure
 	m.mu.Unlock()
 
-	var s relay.Status
+	var s status.Status
 	if r != nil {
 		s = r.Status()
 	} else {
-		s = relay.Status{Name: m.opts.Name, Role: relay.RoleStandby, StartedAt: m.createdAt}
+		s = status.Status{Name: m.opts.Name, Role: status.RoleStandby, StartedAt: m.createdAt}
 	}
 
 	if failure != nil {
-		s.Ready, s.Cause, s.Reason = false, CauseFailed, "restarting after an error: "+relay.Sentence(failure)
-		s.LastError = relay.Sentence(failure)
+		s.Ready, s.Cause, s.Reason = false, status.CauseFailed, "restarting after an error: "+status.Sentence(failure)
+		s.LastError = status.Sentence(failure)
 		restarting := problem.From(problem.SourceFailed, failure).After("restarting after an error: ")
 		restarting.Blocks = true
 		// The failed relay's last status may list other reasons why nothing is published. The failure replaces those.
@@ -220,7 +218,7 @@ func (m *Member) control(do func(Runner) (string, error)) (string, error) {
 	r, failure := m.relay, m.failure
 	m.mu.Unlock()
 	if failure != nil {
-		return "", errors.New("try again later: this source is restarting after an error: " + relay.Sentence(failure))
+		return "", errors.New("try again later: this source is restarting after an error: " + status.Sentence(failure))
 	}
 	return do(r)
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"outbox-relay/internal/status"
 	"outbox-relay/relay"
 	"outbox-relay/relay/fleet"
 )
@@ -58,8 +59,8 @@ func (r *runner) Run(ctx context.Context) error {
 	}
 }
 
-func (r *runner) Status() relay.Status {
-	return relay.Status{Name: r.name, Role: relay.RoleActive, Ready: true}
+func (r *runner) Status() status.Status {
+	return status.Status{Name: r.name, Role: status.RoleActive, Ready: true}
 }
 func (r *runner) Pause(context.Context) (string, error)  { return "paused", nil }
 func (r *runner) Resume(context.Context) (string, error) { return "goes on", nil }
@@ -93,7 +94,7 @@ func TestOneThatFailsIsMadeAnewAndTheOthersGoOn(t *testing.T) {
 		members, stop, _ := run(t, false, bad, good)
 		time.Sleep(time.Minute + 100*time.Millisecond)
 		s := members[0].Status()
-		if s.Ready || s.Cause != fleet.CauseFailed ||
+		if s.Ready || s.Cause != status.CauseFailed ||
 			s.Reason != "restarting after an error: the disk is full" || s.Name != "a" {
 			t.Errorf("after a failure: %+v", s)
 		}

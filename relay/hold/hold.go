@@ -9,7 +9,7 @@ import (
 	"slices"
 	"time"
 
-	"outbox-relay/internal/kafka/stall"
+	"outbox-relay/internal/sink"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/spool"
 	"outbox-relay/router"
@@ -44,14 +44,14 @@ type Limits struct {
 type Options struct {
 	Limits
 
-	Sink   stall.Sink
+	Sink   sink.Isolator
 	Ledger *Ledger
 	Budget *spool.Budget // the shared disk budget of which Limits.Disk is a part
 	// DeadLetterTopics are never spooled, because the sink must keep dead letters in order and count their parked keys.
 	DeadLetterTopics []string
 	// Origin returns the topic for which a dead letter's row was meant.
 	Origin func(letter *router.Record) string
-	// Describe turns stall.Record.Refusal into Record.Refusal.
+	// Describe turns sink.RecalledRecord.Refusal into Record.Refusal.
 	Describe func(refusal error) []byte
 	// Moved is called when the Ledger has taken over a record, which changes the record's sequence number. Moved must
 	// acknowledge the old number, from, in the tracker. It must not call the Sink.
@@ -65,10 +65,10 @@ type Holder struct {
 	opts         Options
 	spool        *spool.Spool
 	topics       map[string]*topic
-	ready        []*queue      // the queues that may have records to release; the first has its turn
-	turnReleased int           // how many records were released during this turn
-	stalls       []stall.Topic // the sink's stalls at the last Tend
-	buf          []byte        // reused for encoding
+	ready        []*queue            // the queues that may have records to release; the first has its turn
+	turnReleased int                 // how many records were released during this turn
+	stalls       []sink.StalledTopic // the sink's stalls at the last Tend
+	buf          []byte              // reused for encoding
 }
 
 // topic is a topic that is stalled or has held records.
@@ -84,7 +84,7 @@ type topic struct {
 
 	schemaErr      error // why its schema is unavailable, or nil
 	schemaSince    time.Time
-	schemaRow      stall.Row // the first row whose schema was unavailable
+	schemaRow      sink.Row // the first row whose schema was unavailable
 	schemaRetry    time.Time
 	schemaFailures int
 }
@@ -179,7 +179,7 @@ func (h *Holder) Holds(rec *router.Record) bool {
 }
 
 // QueueIndex returns the index of a record's queue, in a topic with partitionCount partitions.
-func QueueIndex(sink stall.Sink, rec *router.Record, partitionCount int32) int32 {
+func QueueIndex(sink sink.Isolator, rec *router.Record, partitionCount int32) int32 {
 	if partitionCount <= 1 {
 		return 0
 	}
@@ -284,7 +284,7 @@ func (h *Holder) Tend(now time.Time) {
 }
 
 // recall marks the queues of a topic's stalled partitions, and moves their records from the sink to those queues.
-func (h *Holder) recall(s stall.Topic, now time.Time) {
+func (h *Holder) recall(s sink.StalledTopic, now time.Time) {
 	if slices.Contains(h.opts.DeadLetterTopics, s.Name) {
 		// Dead letters stay in the sink. The Ledger counts each under its row's own topic, because that is the topic by
 		// which a restart decides whether the row is already published.
@@ -421,7 +421,7 @@ func (h *Holder) AwaitSchema(rec *router.Record, cause error, now time.Time) (fi
 	}
 	first = t.schemaErr == nil
 	if first {
-		t.schemaSince, t.schemaRow = now, stall.RowOf(rec)
+		t.schemaSince, t.schemaRow = now, sink.RowOf(rec)
 	}
 	t.schemaErr, t.schemaFailures = cause, t.schemaFailures+1
 	t.schemaRetry = now.Add(backoff.Delay(t.schemaFailures, minSchemaRetry, maxSchemaRetry))

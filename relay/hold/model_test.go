@@ -12,7 +12,7 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/kafka/stall"
+	"outbox-relay/internal/sink"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/router"
 )
@@ -75,7 +75,7 @@ func TestTheReportNamesTheFirstRowWithoutASchema(t *testing.T) {
 	for _, id := range []string{"1", "2"} {
 		m.holder.AwaitSchema(&router.Record{Topic: "t0", Table: "shop.outbox", ID: []byte(id)}, errModel, m.now)
 	}
-	if got := m.holder.Report().Topics["t0"].OldestRow; got != (stall.Row{Table: "shop.outbox", ID: "1"}) {
+	if got := m.holder.Report().Topics["t0"].OldestRow; got != (sink.Row{Table: "shop.outbox", ID: "1"}) {
 		t.Errorf("got %+v", got)
 	}
 }
@@ -150,7 +150,7 @@ type modelTopic struct {
 }
 
 type modelPartition struct {
-	queue            []stall.Record
+	queue            []sink.RecalledRecord
 	stalled, sending bool
 }
 
@@ -327,7 +327,7 @@ func (m *model) enqueue(r Record) error {
 		return errModel
 	}
 	p := &t.parts[m.PartitionOf(r.Record, int32(len(t.parts)))]
-	p.queue = append(p.queue, stall.Record{Record: r.Record, Seq: r.Seq})
+	p.queue = append(p.queue, sink.RecalledRecord{Record: r.Record, Seq: r.Seq})
 	return nil
 }
 
@@ -445,9 +445,9 @@ func (m *model) PartitionOf(rec *router.Record, n int32) int32 {
 	return int32(rec.Key[len(rec.Key)-1]) % n
 }
 
-func (m *model) Stalls() (stalls []stall.Topic) {
+func (m *model) Stalls() (stalls []sink.StalledTopic) {
 	for _, name := range m.names {
-		s := stall.Topic{Name: name, Count: int32(len(m.topics[name].parts)), Isolated: true}
+		s := sink.StalledTopic{Name: name, Count: int32(len(m.topics[name].parts)), Isolated: true}
 		for i, p := range m.topics[name].parts {
 			if p.stalled && len(p.queue) > 0 {
 				s.Partitions, s.Records = append(s.Partitions, int32(i)), s.Records+len(p.queue)
@@ -470,7 +470,7 @@ func (m *model) Unacknowledged(visit func(*router.Record)) {
 	}
 }
 
-func (m *model) Recall(name string, take bool, keep func(*router.Record, uint64) uint64) (out []stall.Record) {
+func (m *model) Recall(name string, take bool, keep func(*router.Record, uint64) uint64) (out []sink.RecalledRecord) {
 	for i := range m.topics[name].parts {
 		p := &m.topics[name].parts[i]
 		if !p.stalled || len(p.queue) == 0 {

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"outbox-relay/internal/kafka/stall"
+	"outbox-relay/internal/sink"
 	"outbox-relay/router"
 )
 
@@ -17,14 +17,14 @@ type Report struct {
 	Room    int64 // bytes that the disk can still take
 	Err     error // why the last record could not be written to the disk, or nil
 
-	sink stall.Sink
+	sink sink.Isolator
 }
 
 // TopicReport describes a topic that is stalled or has held records.
 type TopicReport struct {
 	// Topic is the sink's description of the stall. Here, Records also counts the records in the spool, and Oldest comes
 	// from the Ledger if the topic has held records.
-	stall.Topic
+	sink.StalledTopic
 
 	// Stalled is not set for a topic that has recovered and is being released.
 	Stalled     bool
@@ -45,7 +45,7 @@ func (h *Holder) Report() *Report {
 
 	r.Room, r.Err = h.spool.Room(), h.spool.Err()
 	for _, s := range h.stalls {
-		r.Topics[s.Name] = TopicReport{Topic: s, Stalled: true}
+		r.Topics[s.Name] = TopicReport{StalledTopic: s, Stalled: true}
 	}
 
 	oldest := h.opts.Ledger.oldestByTopic()

@@ -8,9 +8,9 @@ import (
 	"outbox-relay/internal/kafka/admin"
 	"outbox-relay/internal/kafka/conn"
 	"outbox-relay/internal/kafka/publisher"
-	"outbox-relay/internal/kafka/stall"
+	"outbox-relay/internal/poison"
+	"outbox-relay/internal/sink"
 	"outbox-relay/internal/testkit/golden"
-	"outbox-relay/relay"
 )
 
 func TestStatusGolden(t *testing.T) {
@@ -78,7 +78,7 @@ func TestStatusGolden(t *testing.T) {
 	})
 }
 
-func rejection(sink *Sink, reason string, size int, err error) *relay.Poison {
+func rejection(sink *Sink, reason string, size int, err error) *poison.Poison {
 	return sink.relayPoison(&publisher.PoisonError{
 		Reason: reason, Topic: golden.Topic, Partition: 2, Table: golden.Table, ID: "1042",
 		Position: golden.Transaction + "#0", Size: size, Err: err,
@@ -86,21 +86,21 @@ func rejection(sink *Sink, reason string, size int, err error) *relay.Poison {
 }
 
 // addStall makes rows wait for a topic. Unless the topic itself is the cause, only one of its partitions is stalled.
-func addStall(tr *golden.Trouble, sink *Sink, stalled publisher.Stall, denied bool) {
+func addStall(tr *golden.Trouble, out *Sink, stalled publisher.Stall, denied bool) {
 	const brokers, rows = 3, 52
 	stalled.Since = golden.Began
 	if !denied {
 		stalled.Partitions = []int32{2}
 	}
 	if tr.Sink == nil {
-		tr.Sink = &relay.SinkStats{Connected: []string{golden.Broker}, LastAnswer: golden.Began.Add(tr.Lasts)}
+		tr.Sink = &sink.Stats{Connected: []string{golden.Broker}, LastAnswer: golden.Began.Add(tr.Lasts)}
 	}
 
-	p := sink.stallProblem(stalled, brokers)
+	p := out.stallProblem(stalled, brokers)
 	tr.Sink.Records, tr.Sink.OldestAge = tr.Sink.Records+rows, tr.Lasts
 	tr.Sink.Stalled = append(tr.Sink.Stalled, p)
-	tr.Stalls = append(tr.Stalls, stall.Topic{
+	tr.Stalls = append(tr.Stalls, sink.StalledTopic{
 		Name: stalled.Topic, Count: 6, Partitions: stalled.Partitions, Isolated: true, Rejected: denied, Denied: denied,
-		Records: rows, Oldest: golden.Began, OldestRow: stall.Row{Table: golden.Table, ID: "1042"},
+		Records: rows, Oldest: golden.Began, OldestRow: sink.Row{Table: golden.Table, ID: "1042"},
 	})
 }

@@ -1,4 +1,4 @@
-// Package kafkasink adapts a publisher.Publisher to the relay.Sink interface, so that neither package has to import the
+// Package kafkasink adapts a publisher.Publisher to the sink.Sink interface, so that neither package has to import the
 // other. It translates the publisher's errors and statistics, and adds the steps that an operator should take.
 //
 // [Sink] delivers at least once, and [Transactional] exactly once. Return either from relay.Options.OpenSink.
@@ -12,29 +12,30 @@ import (
 	"outbox-relay/internal/kafka/admin"
 	"outbox-relay/internal/kafka/conn"
 	"outbox-relay/internal/kafka/publisher"
+	"outbox-relay/internal/poison"
 	"outbox-relay/internal/problem"
-	"outbox-relay/relay"
+	"outbox-relay/internal/sink"
 	"outbox-relay/router"
 )
 
-// Sink implements [relay.Sink] with a [publisher.Publisher]. It serves one session: Run may be called once.
+// Sink implements [sink.Sink] with a [publisher.Publisher]. It serves one session: Run may be called once.
 type Sink struct {
 	publisher *publisher.Publisher
 	options   publisher.Options
 }
 
-var _ relay.Sink = (*Sink)(nil)
+var _ sink.Sink = (*Sink)(nil)
 
 // New validates the options and starts nothing. The hooks replace the options Acked, Judge, Poisoned, Allowed and Lost.
 // Judge and Allowed may be nil.
-func New(o publisher.Options, hooks relay.SinkHooks) (*Sink, error) {
+func New(o publisher.Options, hooks sink.Hooks) (*Sink, error) {
 	if o.Coordinator != nil {
 		return nil, errors.New("kafkasink: options with a Coordinator need NewTransactional")
 	}
 	return newSink(o, hooks)
 }
 
-func newSink(o publisher.Options, hooks relay.SinkHooks) (*Sink, error) {
+func newSink(o publisher.Options, hooks sink.Hooks) (*Sink, error) {
 	s := new(Sink) // the hooks below need s, which is complete by the time they are called
 	o.Acked = hooks.Acked
 	o.Allowed = hooks.Allowed
@@ -59,10 +60,10 @@ func newSink(o publisher.Options, hooks relay.SinkHooks) (*Sink, error) {
 	return s, nil
 }
 
-// Run implements [relay.Sink].
+// Run implements [sink.Sink].
 func (s *Sink) Run(ctx context.Context) error { return sinkError(s.publisher.Run(ctx)) }
 
-// Publish implements [relay.Sink].
+// Publish implements [sink.Sink].
 func (s *Sink) Publish(ctx context.Context, rec *router.Record, seq uint64) error {
 	if err := s.publisher.Publish(ctx, rec, seq); err != nil {
 		return s.recordError(err)
@@ -70,21 +71,21 @@ func (s *Sink) Publish(ctx context.Context, rec *router.Record, seq uint64) erro
 	return nil
 }
 
-// Refuse implements [relay.Sink].
-func (s *Sink) Refuse(ctx context.Context, rec *router.Record, seq uint64, p *relay.Poison) error {
+// Refuse implements [sink.Sink].
+func (s *Sink) Refuse(ctx context.Context, rec *router.Record, seq uint64, p *poison.Poison) error {
 	return s.recordError(s.publisher.Refuse(ctx, rec, seq, p.Reason, p))
 }
 
-// Flush implements [relay.Sink].
+// Flush implements [sink.Sink].
 func (s *Sink) Flush() { s.publisher.Flush() }
 
-// Drain implements [relay.Sink].
+// Drain implements [sink.Sink].
 func (s *Sink) Drain(ctx context.Context) error { return sinkError(s.publisher.Drain(ctx)) }
 
-// Stats implements [relay.Sink].
-func (s *Sink) Stats() relay.SinkStats {
+// Stats implements [sink.Sink].
+func (s *Sink) Stats() sink.Stats {
 	in := s.publisher.Stats()
-	out := relay.SinkStats{
+	out := sink.Stats{
 		Records: in.InFlightRecords, Bytes: in.InFlightBytes, OldestAge: in.OldestAge, ParkedKeys: in.ParkedKeys,
 		Connected:   append([]string{}, in.Connected...), // nil would mean a sink without brokers
 		Unreachable: in.NoProducerID, LastAnswer: in.LastAnswer, Warnings: in.Warnings, Throttled: in.Throttled,
@@ -121,13 +122,13 @@ func (s *Sink) recordError(err error) error {
 
 // relayPoison translates the publisher's rejection of a record. A record that came through Refuse gets its original
 // Poison back, unless the limit on parked keys is what stopped the record.
-func (s *Sink) relayPoison(e *publisher.PoisonError) *relay.Poison {
+func (s *Sink) relayPoison(e *publisher.PoisonError) *poison.Poison {
 	tooManyParked := errors.Is(e, publisher.ErrParkedKeys)
-	if own, ok := errors.AsType[*relay.Poison](e.Err); ok && !tooManyParked {
+	if own, ok := errors.AsType[*poison.Poison](e.Err); ok && !tooManyParked {
 		return own
 	}
 
-	p := &relay.Poison{Reason: e.Reason, Table: e.Table, ID: e.ID, Position: e.Position, Topic: e.Topic, Err: e}
+	p := &poison.Poison{Reason: e.Reason, Table: e.Table, ID: e.ID, Position: e.Position, Topic: e.Topic, Err: e}
 	if tooManyParked {
 		p.Steps = problem.Steps{problem.Run(problem.Publish, "increase limits.parked_keys, or run",
 			"outbox-relay dead-letter redrive"),

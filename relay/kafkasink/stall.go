@@ -8,13 +8,13 @@ import (
 	"outbox-relay/internal/kafka/admin"
 	"outbox-relay/internal/kafka/kafkaread"
 	"outbox-relay/internal/kafka/publisher"
-	"outbox-relay/internal/kafka/stall"
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/sink"
 )
 
 // Isolator returns the interface through which the relay takes back the records of stalled topics, so that those
 // records do not fill the publisher's buffer.
-func (s *Sink) Isolator() stall.Sink { return s.publisher.Isolator() }
+func (s *Sink) Isolator() sink.Isolator { return s.publisher.Isolator() }
 
 // stallProblem returns the problem that says since when a topic is stalled, why, and what to do. brokers is the number
 // of brokers in the cluster.

@@ -11,11 +11,11 @@ import (
 	"outbox-relay/internal/kafka/conn"
 	"outbox-relay/internal/kafka/publisher"
 	"outbox-relay/internal/kafka/txn"
-	"outbox-relay/relay"
+	"outbox-relay/internal/sink"
 	"outbox-relay/router"
 )
 
-// Transactional implements [relay.Transactional]: each Kafka transaction holds records and the checkpoint after them.
+// Transactional implements [sink.Transactional]: each Kafka transaction holds records and the checkpoint after them.
 type Transactional struct {
 	*Sink
 
@@ -23,11 +23,11 @@ type Transactional struct {
 	topic string // the checkpoint topic
 }
 
-var _ relay.Transactional = (*Transactional)(nil)
+var _ sink.Transactional = (*Transactional)(nil)
 
 // NewTransactional is like [New]. o.Coordinator must come from the session's [kafkastore.Store], and name and topic
 // are that store's relay name and checkpoint topic.
-func NewTransactional(o publisher.Options, hooks relay.SinkHooks, name, topic string) (*Transactional, error) {
+func NewTransactional(o publisher.Options, hooks sink.Hooks, name, topic string) (*Transactional, error) {
 	if o.Coordinator == nil || name == "" || topic == "" {
 		return nil, errors.New("kafkasink: transactions need a Coordinator, a relay name and a checkpoint topic")
 	}
@@ -38,10 +38,10 @@ func NewTransactional(o publisher.Options, hooks relay.SinkHooks, name, topic st
 	return &Transactional{Sink: s, name: name, topic: topic}, nil
 }
 
-// Due implements [relay.Transactional].
+// Due implements [sink.Transactional].
 func (t *Transactional) Due() <-chan struct{} { return t.publisher.Due() }
 
-// Cut implements [relay.Transactional].
+// Cut implements [sink.Transactional].
 func (t *Transactional) Cut(c *checkpoint.Checkpoint) error {
 	value, err := checkpoint.Marshal(c)
 	if err != nil {
@@ -54,7 +54,7 @@ func (t *Transactional) Cut(c *checkpoint.Checkpoint) error {
 	})
 }
 
-// Commit implements [relay.Transactional].
+// Commit implements [sink.Transactional].
 func (t *Transactional) Commit(ctx context.Context) error { return sinkError(t.publisher.Commit(ctx)) }
 
 // sinkError translates the errors after which the session starts again from its checkpoint. Others are unchanged.
@@ -63,11 +63,11 @@ func sinkError(err error) error {
 	case errors.Is(err, txn.ErrForgotten):
 		// ErrForgotten is a kind of ErrFenced, so this case must come first. An expired id is no sign of a takeover. The
 		// next session takes the id again, and then learns of any takeover from the stored checkpoint.
-		return fmt.Errorf("%w: %w", relay.ErrSinkAborted, err)
+		return fmt.Errorf("%w: %w", sink.ErrAborted, err)
 	case errors.Is(err, txn.ErrFenced):
-		return fmt.Errorf("%w: %w", relay.ErrSinkFenced, err)
+		return fmt.Errorf("%w: %w", sink.ErrFenced, err)
 	case errors.As(err, new(*conn.OtherClusterError)), errors.Is(err, txn.ErrAborted):
-		return fmt.Errorf("%w: %w", relay.ErrSinkAborted, err)
+		return fmt.Errorf("%w: %w", sink.ErrAborted, err)
 	}
 	return err
 }

@@ -16,9 +16,9 @@ import (
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/checks"
 	"outbox-relay/internal/readback/audit"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/table/outbox"
-	"outbox-relay/relay"
 	"outbox-relay/router"
 )
 
@@ -35,7 +35,7 @@ func checkAudit(ctx context.Context, cfg *config.Config, earlier []preflight.Ite
 	}
 	switch {
 	case err != nil && slices.ContainsFunc(earlier, failed): // that is the likely cause
-		return []preflight.Item{areaAudit.item(checks.New(checks.Unknown, checks.Coverage, "", relay.Sentence(err)))}
+		return []preflight.Item{areaAudit.item(checks.New(checks.Unknown, checks.Coverage, "", status.Sentence(err)))}
 	case err != nil:
 		return []preflight.Item{areaAudit.item(unreadable(cfg, checks.Coverage, err))}
 	}
@@ -56,7 +56,7 @@ func checkReading(ctx context.Context, cfg *config.Config, rules *router.Router)
 			problem.Run(problem.Fix, "grant Read access with", setup.KafkaCommands(cfg).AllowTopic(topics[len(topics)-1],
 				admin.Read)))
 	case errors.Is(err, errManyTopics):
-		return checks.New(checks.Unknown, name, "", relay.Sentence(err))
+		return checks.New(checks.Unknown, name, "", status.Sentence(err))
 	case err != nil:
 		return unreadable(cfg, name, err)
 	default:
@@ -69,11 +69,11 @@ func checkReading(ctx context.Context, cfg *config.Config, rules *router.Router)
 func unreadable(cfg *config.Config, name string, err error) checks.Result {
 	waits := func(r outbox.Rule) bool { return r.Policy.Swept || r.Policy.Retention > 0 }
 	if !slices.ContainsFunc(setup.MarkRules(cfg), waits) {
-		return checks.New(checks.Unknown, name, "", relay.Sentence(err))
+		return checks.New(checks.Unknown, name, "", status.Sentence(err))
 	}
 
 	return checks.New(checks.Failed, name, "",
-		"no row would be deleted, because after_publish waits for the audit, which cannot read: "+relay.Sentence(err),
+		"no row would be deleted, because after_publish waits for the audit, which cannot read: "+status.Sentence(err),
 		problem.Do("correct that error, or set audit.enabled to false to delete rows without verifying their delivery"))
 }
 

@@ -17,7 +17,6 @@ import (
 	"outbox-relay/internal/mysql/lease"
 	"outbox-relay/internal/status/stored"
 	"outbox-relay/internal/support/async"
-	"outbox-relay/relay"
 )
 
 // leaseTimeout is how long an Editor waits for the source.
@@ -26,7 +25,7 @@ const leaseTimeout = 15 * time.Second
 // Editor changes a checkpoint for an operator. It holds the leader lease, so that no relay of the name can run.
 type Editor struct {
 	store   removableStore
-	lease   relay.Lease // nil when offline
+	lease   lease.Lease // nil when offline
 	release func()
 	damaged bool // as found by Load
 }

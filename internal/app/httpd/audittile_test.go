@@ -4,13 +4,13 @@ import (
 	"testing"
 	"time"
 
-	"outbox-relay/relay"
+	"outbox-relay/internal/status"
 )
 
 func TestAnAuditOfTheBinlogAloneIsNeitherVerifiedNorAWarning(t *testing.T) {
 	t.Parallel()
 	var s source
-	s.Audit = &relay.AuditStatus{Through: time.Now(), Clean: true}
+	s.Audit = &status.Audit{Through: time.Now(), Clean: true}
 	if got := s.Audited(); got.Value != "checked" || got.Tone != "" {
 		t.Errorf("the tile is %+v", got)
 	}

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"outbox-relay/relay"
+	"outbox-relay/internal/status"
 )
 
 const (
@@ -13,8 +13,8 @@ const (
 )
 
 // behind reports whether an active relay has a backlog.
-func behind(s relay.Status) bool {
-	return s.Role == relay.RoleActive && (s.Snapshot != nil || !s.CaughtUp || s.LagSeconds >= behindAfter.Seconds())
+func behind(s status.Status) bool {
+	return s.Role == status.RoleActive && (s.Snapshot != nil || !s.CaughtUp || s.LagSeconds >= behindAfter.Seconds())
 }
 
 // catchUp is the progress through a backlog.
@@ -25,7 +25,7 @@ type catchUp struct {
 }
 
 // newCatchUp returns nil unless the relay is working through a backlog.
-func newCatchUp(s relay.Status, t trend) *catchUp {
+func newCatchUp(s status.Status, t trend) *catchUp {
 	if !s.Ready || !behind(s) {
 		return nil
 	}
@@ -48,7 +48,7 @@ func newCatchUp(s relay.Status, t trend) *catchUp {
 	return c
 }
 
-func snapshotCatchUp(s *relay.SnapshotStatus) *catchUp {
+func snapshotCatchUp(s *status.Snapshot) *catchUp {
 	c := &catchUp{Detail: "Snapshot: " + quantity(int(s.Rows), "row") + " read"}
 	switch {
 	case s.ToExamine > 0:

@@ -8,8 +8,8 @@ import (
 	"sync"
 	"time"
 
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/support/backoff"
-	"outbox-relay/relay"
 )
 
 // A sample costs as much as a scrape, so samples are frequent only while someone is looking.
@@ -49,7 +49,7 @@ type trend struct {
 }
 
 // next returns the trend with one more sample.
-func (t trend) next(now time.Time, s relay.Status, f figures) trend {
+func (t trend) next(now time.Time, s status.Status, f figures) trend {
 	n, latest := trend{figures: f, peak: t.peak}, sample{at: now, lag: s.LagSeconds}
 	previous := cmp.Or(t.latest().at, s.StartedAt)
 	totals := map[string]topic{} // the counters restart with each session, and these do not

@@ -8,11 +8,11 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"outbox-relay/relay"
+	"outbox-relay/internal/status"
 )
 
-func lagging(seconds float64) relay.Status {
-	return relay.Status{Role: relay.RoleActive, Ready: true, CaughtUp: true, LagSeconds: seconds}
+func lagging(seconds float64) status.Status {
+	return status.Status{Role: status.RoleActive, Ready: true, CaughtUp: true, LagSeconds: seconds}
 }
 
 // sampled returns a trend with one sample every ten seconds. Each value is both the lag and a topic's counter.
@@ -50,7 +50,7 @@ func TestPublishedCountsSurviveANewSession(t *testing.T) {
 
 func TestTheFirstRateCountsFromTheStart(t *testing.T) {
 	f := figures{records: map[string]float64{"orders": 80}}
-	if got := (trend{}).next(time.Unix(102, 0), relay.Status{StartedAt: time.Unix(100, 0)}, f).latest().rate; got != 40 {
+	if got := (trend{}).next(time.Unix(102, 0), status.Status{StartedAt: time.Unix(100, 0)}, f).latest().rate; got != 40 {
 		t.Errorf("got %v", got)
 	}
 }
@@ -90,7 +90,7 @@ func TestCatchUpEstimates(t *testing.T) {
 			t.Errorf("%s: %s", name, diff)
 		}
 	}
-	for s, want := range map[relay.SnapshotStatus]catchUp{
+	for s, want := range map[status.Snapshot]catchUp{
 		{Rows: 1000, Remaining: 3000, Rate: 20}: {25, "Snapshot: 1,000 rows read, about 3,000 to go", "3 min"},
 		{Rows: 1, Remaining: -1, Rate: 20}:      {0, "Snapshot: 1 row read", ""},
 		{}:                                      {0, "Snapshot: 0 rows read", ""},

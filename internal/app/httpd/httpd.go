@@ -20,7 +20,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"outbox-relay/internal/permit"
-	"outbox-relay/internal/report"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/support/controltoken"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay"
@@ -42,14 +42,14 @@ type Options struct {
 	// TLS, if set, makes the server speak HTTPS.
 	TLS *tls.Config
 	// PodReady, if set, decides /readyz?for=pod from the statuses of Relays. Its error is shown to every caller.
-	PodReady func([]relay.Status) error
+	PodReady func([]status.Status) error
 	// Logger receives the callers of the POST routes; may be nil.
 	Logger *slog.Logger
 }
 
 // Relay is what a Server shows and controls. relay.Relay documents the methods that change something.
 type Relay interface {
-	Status() relay.Status
+	Status() status.Status
 	Pause(ctx context.Context) (string, error)
 	Resume(ctx context.Context) (string, error)
 	Skip(ctx context.Context, position string, how relay.SkipOptions) (string, error)
@@ -57,7 +57,7 @@ type Relay interface {
 	SkipTopic(ctx context.Context, topic string, deadLetter bool, permit *permit.Permit) (string, error)
 	Dismiss(ctx context.Context, id string) (string, error)
 	// BeginRepair logs that fix has begun to work on a problem. end gets the result, or nil if fix has gone.
-	BeginRepair(id string) (end func(*report.Repair))
+	BeginRepair(id string) (end func(*status.Repair))
 }
 
 // Server is a listening HTTP server.
@@ -146,8 +146,8 @@ func handler(o Options, a access, h *history) http.Handler {
 }
 
 // overview is the state of all relays of a process with several.
-func overview(o Options) relay.Overview {
-	v := relay.Overview{Name: o.Name, Ready: true}
+func overview(o Options) status.Overview {
+	v := status.Overview{Name: o.Name, Ready: true}
 	for _, r := range o.Relays {
 		s := r.Status()
 		s.Version = o.Version

@@ -19,18 +19,18 @@ import (
 	"outbox-relay/internal/permit"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
-	"outbox-relay/internal/report"
+	"outbox-relay/internal/status"
 	"outbox-relay/relay"
 )
 
-type fixed relay.Status
+type fixed status.Status
 
-func (f fixed) Status() relay.Status                   { return relay.Status(f) }
+func (f fixed) Status() status.Status                  { return status.Status(f) }
 func (fixed) Pause(context.Context) (string, error)    { return "paused", nil }
 func (f fixed) Resume(context.Context) (string, error) { return "", errors.New("the disk is full") }
 
 // start serves the status and gives the base URL.
-func start(t *testing.T, s relay.Status, metrics ...prometheus.Collector) string {
+func start(t *testing.T, s status.Status, metrics ...prometheus.Collector) string {
 	t.Helper()
 	reg := prometheus.NewRegistry()
 	reg.MustRegister(metrics...)
@@ -72,16 +72,16 @@ func ask(t *testing.T, method, url string) (*http.Response, string) {
 	return response, string(body)
 }
 
-var active = relay.Status{
-	Name: "orders", Instance: "host/1", Role: relay.RoleActive, Ready: true, StartedAt: time.Now().Add(-time.Minute), LagSeconds: 1.25, CaughtUp: true,
-	Source:     relay.SourceStatus{Connected: true, Address: "db1:3306", ServerUUID: "11111111-1111-1111-1111-111111111111"},
-	Sink:       relay.SinkStatus{InFlightRecords: 17, InFlightBytes: 5000, InFlightTransactions: 3, OldestSeconds: 1.2},
-	Checkpoint: relay.CheckpointStatus{GTIDSet: "11111111-1111-1111-1111-111111111111:1-99", BinlogFile: "binlog.000007", Position: 4711, SavedAt: time.Now()},
+var active = status.Status{
+	Name: "orders", Instance: "host/1", Role: status.RoleActive, Ready: true, StartedAt: time.Now().Add(-time.Minute), LagSeconds: 1.25, CaughtUp: true,
+	Source:     status.Source{Connected: true, Address: "db1:3306", ServerUUID: "11111111-1111-1111-1111-111111111111"},
+	Sink:       status.Sink{InFlightRecords: 17, InFlightBytes: 5000, InFlightTransactions: 3, OldestSeconds: 1.2},
+	Checkpoint: status.Checkpoint{GTIDSet: "11111111-1111-1111-1111-111111111111:1-99", BinlogFile: "binlog.000007", Position: 4711, SavedAt: time.Now()},
 }
 
-func notReady() relay.Status {
+func notReady() status.Status {
 	s := active
-	s.Ready, s.Cause, s.Reason = false, relay.CauseTopic, "topic <orders> does not exist"
+	s.Ready, s.Cause, s.Reason = false, status.CauseTopic, "topic <orders> does not exist"
 	s.Sink.Stalled = []string{s.Reason}
 	s.Problems = problem.List(s.Name, []problem.Problem{{Code: problem.TopicStalled, What: s.Reason, Blocks: true}})
 	return s
@@ -89,9 +89,9 @@ func notReady() relay.Status {
 
 func TestReadyzTellsTheRoleOrTheReason(t *testing.T) {
 	t.Parallel()
-	standby := relay.Status{Name: "orders", Role: relay.RoleStandby, Ready: true}
+	standby := status.Status{Name: "orders", Role: status.RoleStandby, Ready: true}
 	for _, c := range []struct {
-		status relay.Status
+		status status.Status
 		code   int
 		body   string
 	}{
@@ -127,11 +127,11 @@ func TestHeadHasTheStatusOfGetAndNoBody(t *testing.T) {
 func TestStatusIsTheWholeState(t *testing.T) {
 	t.Parallel()
 	_, body := ask(t, http.MethodGet, start(t, notReady())+"/status")
-	var got relay.Status
+	var got status.Status
 	if err := json.Unmarshal([]byte(body), &got); err != nil {
 		t.Fatal(err)
 	}
-	if got.Name != "orders" || got.Cause != relay.CauseTopic || got.Checkpoint.GTIDSet != active.Checkpoint.GTIDSet || got.Sink.InFlightRecords != 17 {
+	if got.Name != "orders" || got.Cause != status.CauseTopic || got.Checkpoint.GTIDSet != active.Checkpoint.GTIDSet || got.Sink.InFlightRecords != 17 {
 		t.Errorf("got %+v", got)
 	}
 }
@@ -159,11 +159,11 @@ func TestThePageShowsWhatPeopleLookFor(t *testing.T) {
 		}
 	}
 	halted := active
-	halted.Ready, halted.Cause, halted.Halted, halted.Reason = false, relay.CauseHalted, "halted at transaction x", "halted at transaction x"
+	halted.Ready, halted.Cause, halted.Halted, halted.Reason = false, status.CauseHalted, "halted at transaction x", "halted at transaction x"
 	if _, body = ask(t, http.MethodGet, start(t, halted)+"/"); !strings.Contains(body, ">Halted<") {
 		t.Error("a halt is not shown")
 	}
-	_, body = ask(t, http.MethodGet, start(t, relay.Status{Name: "orders", Role: relay.RoleStandby, Ready: true})+"/")
+	_, body = ask(t, http.MethodGet, start(t, status.Status{Name: "orders", Role: status.RoleStandby, Ready: true})+"/")
 	if !strings.Contains(body, "Standing by") || strings.Contains(body, "Checkpoint") {
 		t.Error("a standby shows what it does not have")
 	}
@@ -171,7 +171,7 @@ func TestThePageShowsWhatPeopleLookFor(t *testing.T) {
 
 func TestThePageListsTheTablesAndTheBrokers(t *testing.T) {
 	t.Parallel()
-	for _, s := range []relay.Status{active, {Name: "orders", Role: relay.RoleStandby}} {
+	for _, s := range []status.Status{active, {Name: "orders", Role: status.RoleStandby}} {
 		s.Tables = strings.Fields("shop.<b> a b c d e f g h i j k")
 		s.Sink.Brokers = []string{"k1:9092", "k2:9092"}
 		_, body := ask(t, http.MethodGet, start(t, s)+"/")
@@ -202,7 +202,7 @@ func TestAReadyRelayShowsFailedRowsAndAFailedReload(t *testing.T) {
 	source := prometheus.Labels{"source": active.Name}
 	for failures := range 2 {
 		s := active
-		s.Problems = slices.Repeat([]problem.Problem{report.ReloadFailed("limitz: unknown key")}, failures)
+		s.Problems = slices.Repeat([]problem.Problem{status.ReloadFailed("limitz: unknown key")}, failures)
 		_, body := ask(t, http.MethodGet, start(t, s,
 			gauge("pending_rows", source, 0), gauge("failed_rows", source, failures), gauge("poison_total", source, failures)))
 		for _, text := range []string{
@@ -217,9 +217,9 @@ func TestAReadyRelayShowsFailedRowsAndAFailedReload(t *testing.T) {
 
 func TestThePageShowsEachPossibleLossOnceWithItsCommands(t *testing.T) {
 	t.Parallel()
-	l := relay.DescribeLoss(loss.Loss{ID: "9f2c41d7", Reason: loss.Purged, Detail: "<b>purged</b>"}, nil)
+	l := status.DescribeLoss(loss.Loss{ID: "9f2c41d7", Reason: loss.Purged, Detail: "<b>purged</b>"}, nil)
 	s := active
-	s.PossibleLosses, s.Problems = []relay.PossibleLoss{l}, []problem.Problem{l.Problem()}
+	s.PossibleLosses, s.Problems = []status.PossibleLoss{l}, []problem.Problem{l.Problem()}
 	_, body := ask(t, http.MethodGet, start(t, s)+"/")
 	for _, want := range []string{
 		">Possible loss<", "&lt;b&gt;purged", l.Verify + "</pre>", "dismiss 9f2c41d7</pre>",
@@ -374,7 +374,7 @@ func TestSeveralRelaysAreAList(t *testing.T) {
 		t.Errorf("got %d %q, want 503 %q", response.StatusCode, body, want)
 	}
 	_, body = ask(t, http.MethodGet, url+"/status")
-	var v relay.Overview
+	var v status.Overview
 	if err := json.Unmarshal([]byte(body), &v); err != nil || v.Name != "orders" || v.Ready || len(v.Sources) != 2 || v.Sources[1].Name != "orders-b" {
 		t.Errorf("got %+v, %v", v, err)
 	}
@@ -412,12 +412,12 @@ func TestThePageShowsNoZeroPendingRowsWhileRowsWait(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		mode  string
-		stall *relay.StallStatus
+		stall *status.Stall
 		want  bool
 	}{
 		"binlog mode":            {},
-		"a stall in binlog mode": {stall: &relay.StallStatus{}},
-		"a stall in poll mode":   {mode: "poll", stall: &relay.StallStatus{}},
+		"a stall in binlog mode": {stall: &status.Stall{}},
+		"a stall in poll mode":   {mode: "poll", stall: &status.Stall{}},
 		"poll mode":              {mode: "poll", want: true},
 	} {
 		s := active
@@ -448,4 +448,4 @@ func (fixed) SkipTopic(_ context.Context, topic string, deadLetter bool, permit 
 
 func (fixed) Dismiss(_ context.Context, id string) (string, error) { return "dismiss " + id, nil }
 
-func (fixed) BeginRepair(string) func(*report.Repair) { return func(*report.Repair) {} }
+func (fixed) BeginRepair(string) func(*status.Repair) { return func(*status.Repair) {} }

@@ -11,8 +11,8 @@ import (
 	"sync"
 	"time"
 
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/support/quote"
-	"outbox-relay/relay"
 )
 
 //go:embed assets templates
@@ -39,7 +39,7 @@ func (p page) Topics() []topicRow {
 	var rows []topicRow
 	stalled := map[string]bool{}
 	for _, s := range p.Sources {
-		for _, t := range cmp.Or(s.Stall, &relay.StallStatus{}).Topics {
+		for _, t := range cmp.Or(s.Stall, &status.Stall{}).Topics {
 			if !t.Recovered {
 				stalled[t.Topic] = true
 			}

@@ -5,7 +5,7 @@ import (
 
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/display"
-	"outbox-relay/internal/report"
+	"outbox-relay/internal/status"
 )
 
 // mostProblems is how many problems of a source the page shows. /status has the rest.
@@ -58,6 +58,6 @@ func (s source) Problems() (shown []shownProblem) {
 
 func (s source) MoreProblems() int { return max(len(s.list())-mostProblems, 0) }
 
-func (s source) Headline() string { return display.Sentence(report.Headline(&s.Status, s.list())) }
+func (s source) Headline() string { return display.Sentence(status.Headline(&s.Status, s.list())) }
 
 func (s source) list() []problem.Problem { return s.Status.Problems }

@@ -5,7 +5,7 @@ import (
 	"io"
 	"net/http"
 
-	"outbox-relay/internal/report"
+	"outbox-relay/internal/status"
 )
 
 // maxRepairBytes bounds the id and the body of a request to /repair.
@@ -21,7 +21,7 @@ func serveRepair(w http.ResponseWriter, r *http.Request, chosen []Relay) {
 	}
 
 	end := chosen[0].BeginRepair(id)
-	var result report.Repair
+	var result status.Repair
 	if err := json.NewDecoder(io.LimitReader(r.Body, maxRepairBytes)).Decode(&result); err != nil {
 		end(nil)
 		plain(w, http.StatusBadRequest, "/repair needs the result of the repair as JSON")

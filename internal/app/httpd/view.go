@@ -5,9 +5,8 @@ import (
 	"fmt"
 	"slices"
 
-	"outbox-relay/internal/report"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/support/quote"
-	"outbox-relay/relay"
 )
 
 // How much the page shows. /status and /metrics have the rest.
@@ -42,13 +41,13 @@ type tile struct {
 
 // source is one relay as the templates see it.
 type source struct {
-	relay.Status
+	status.Status
 	Trend trend
 }
 
-func (s source) Active() bool { return s.Role == relay.RoleActive }
+func (s source) Active() bool { return s.Role == status.RoleActive }
 
-func (s source) RoleText() string { return report.Role(&s.Status) }
+func (s source) RoleText() string { return status.RoleText(&s.Status) }
 
 func (s source) Polling() bool { return s.Source.Mode == "poll" }
 
@@ -58,9 +57,9 @@ func (s source) State() state {
 	switch {
 	case s.Halted != "":
 		return state{bad, "Halted"}
-	case s.Cause == relay.CausePaused:
+	case s.Cause == status.CausePaused:
 		return state{warn, "Paused"}
-	case s.Cause == relay.CauseStarting:
+	case s.Cause == status.CauseStarting:
 		return state{idle, "Starting"}
 	case !s.Ready:
 		return state{bad, "Not ready"}
@@ -119,7 +118,7 @@ func (s source) Lag() tile {
 		t.Note, t.Tone = "rows may be waiting", s.State().Tone
 	case behind(s.Status):
 		t.Note, t.Tone = "still catching up", warn
-	case report.WaitsForKafka(&s.Status):
+	case status.WaitsForKafka(&s.Status):
 		t.Note = "all rows read, waiting for Kafka"
 	}
 	return t
@@ -206,7 +205,7 @@ func (s source) Audited() *tile {
 		t.Value, t.Tone = "failing", warn
 	case a.Through.IsZero():
 		t.Value = "starting"
-	case report.Undelivered(s.list()):
+	case status.Undelivered(s.list()):
 		t.Value, t.Tone = "partial", warn
 	case !a.Verified && a.Clean:
 		t.Value = "checked"

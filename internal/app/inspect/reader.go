@@ -19,7 +19,6 @@ import (
 	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/internal/mysql/primary"
 	"outbox-relay/internal/readback/outboxread"
-	"outbox-relay/relay"
 	"outbox-relay/router"
 )
 
@@ -136,8 +135,9 @@ func WithBinlog(tables *outboxread.Reader, cfg config.Config) *outboxread.Reader
 		return &rows
 	}
 	rows.Binlog = &outboxread.Binlog{
-		Open: func(start *gtid.Set, hooks relay.SourceHooks) (relay.Source, error) {
-			return setup.OpenSource(&cfg, rows.Router, start, hooks, log, nil)
+		Open: func(start *gtid.Set, hooks binlog.Hooks, tables outboxread.TableChoice) (binlog.TransactionReader, error) {
+			watched := setup.WatchedTables(&cfg, rows.Router, tables.Former, tables.Only)
+			return setup.OpenSource(&cfg, watched, start, hooks, log, nil)
 		},
 		PositionAt: func(ctx context.Context, t time.Time) (*gtid.Set, error) {
 			ctx, cancel := context.WithTimeout(ctx, positionTimeout)

@@ -16,9 +16,9 @@ import (
 	"outbox-relay/internal/deadletter"
 	"outbox-relay/internal/kafka/permission"
 	"outbox-relay/internal/kafka/publisher"
+	"outbox-relay/internal/poison"
 	"outbox-relay/internal/poll"
 	"outbox-relay/internal/repair/redrive"
-	"outbox-relay/relay"
 	"outbox-relay/router"
 )
 
@@ -41,10 +41,10 @@ func ParkingOf(cfg *config.Config) *publisher.Parking {
 			return info.Topic, ok
 		},
 		Retryable: func(message *router.Record) (position string, publishable bool) {
-			if info, _ := relay.ReadDeadLetter(message); strings.HasPrefix(info.Position, poll.PositionPrefix) {
+			if info, _ := poison.ReadDeadLetter(message); strings.HasPrefix(info.Position, poll.PositionPrefix) {
 				position = info.Position
 			}
-			_, err := relay.Redrive(message)
+			_, err := poison.Redrive(message)
 			return position, err == nil
 		},
 	}

@@ -30,7 +30,7 @@ func newRedriveEncoder(cfg *config.Config) *redriveEncoder {
 	return &redriveEncoder{cfg: cfg, encoder: SchemaEncoder(cfg)}
 }
 
-// Encode implements relay.Encoder. The first call reads the checkpoint.
+// Encode implements sink.Encoder. The first call reads the checkpoint.
 func (e *redriveEncoder) Encode(ctx context.Context, rec *router.Record) error {
 	if !e.historyRead {
 		e.historyRead = true

@@ -10,7 +10,7 @@ import (
 	"uuid"
 
 	"outbox-relay/config"
-	"outbox-relay/relay"
+	"outbox-relay/internal/poison"
 	"outbox-relay/router"
 	"outbox-relay/router/debezium"
 )
@@ -102,13 +102,13 @@ func RuleFaults(cfg *config.Config) []config.Fault {
 }
 
 // PoisonPolicy is the policy of a rule, or the general one.
-func PoisonPolicy(cfg *config.Config, rule int) relay.PoisonPolicy {
+func PoisonPolicy(cfg *config.Config, rule int) poison.Policy {
 	p := PoisonOfRule(cfg, rule)
-	actions := map[string]relay.PoisonAction{
-		config.PolicyHalt: relay.HaltAtPoison, config.PolicySkip: relay.SkipPoison,
-		config.PolicyDeadLetter: relay.DeadLetterPoison,
+	actions := map[string]poison.Action{
+		config.PolicyHalt: poison.Halt, config.PolicySkip: poison.Skip,
+		config.PolicyDeadLetter: poison.DeadLetter,
 	}
-	return relay.PoisonPolicy{Action: actions[p.Policy], Topic: p.Topic}
+	return poison.Policy{Action: actions[p.Policy], Topic: p.Topic}
 }
 
 // PoisonOfRule returns the poison settings of the rule with that index, or the global ones if there is no such rule.

@@ -9,11 +9,11 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/app/authtoken"
 	"outbox-relay/internal/kafka/schemaregistry"
-	"outbox-relay/relay"
+	"outbox-relay/internal/sink"
 )
 
 // Encoder returns a new encoder for the rules that have a schema, or nil if none has. It opens nothing.
-func Encoder(cfg *config.Config) relay.Encoder {
+func Encoder(cfg *config.Config) sink.Encoder {
 	if !slices.ContainsFunc(cfg.Tables, HasSchema) {
 		return nil
 	}

@@ -23,7 +23,6 @@ import (
 	"outbox-relay/internal/mysql/lease"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/support/timearg"
-	"outbox-relay/relay"
 	"outbox-relay/router"
 )
 
@@ -156,34 +155,43 @@ func OutboxTables(cfg *config.Config) (names []catalog.TableName) {
 	return names
 }
 
-// OpenSource creates the binlog reader of a session.
-func OpenSource(
-	cfg *config.Config, rules *router.Router, start *gtid.Set, hooks relay.SourceHooks,
-	log *slog.Logger, reg prometheus.Registerer,
-) (relay.Source, error) {
-	var watched, allowed []catalog.TableName
+// WatchedTables returns the tables whose rows a binlog reader decodes. These are the tables of the rules, and the former
+// names of renamed tables. If only is set and has a rule, that table is watched instead of all others.
+func WatchedTables(
+	cfg *config.Config, rules *router.Router, former []catalog.TableName, only catalog.TableName,
+) (watched []catalog.TableName) {
+	if only.Name != "" && len(RulesCovering(cfg, router.TableName(only), false)) > 0 {
+		return []catalog.TableName{only}
+	}
+
 	for _, t := range rules.Tables() {
 		watched = append(watched, catalog.TableName(t))
 	}
-	for _, t := range hooks.Former {
+	for _, t := range former {
 		if len(RulesCovering(cfg, router.TableName(t), true)) == 0 && !slices.Contains(watched, t) {
 			watched = append(watched, t)
 		}
 	}
-	if only := router.TableName(hooks.Only); only.Name != "" && len(RulesCovering(cfg, only, false)) > 0 {
-		watched = []catalog.TableName{hooks.Only}
-	}
+	return watched
+}
+
+// OpenSource creates a binlog reader for the watched tables.
+func OpenSource(
+	cfg *config.Config, watched []catalog.TableName, start *gtid.Set, hooks binlog.Hooks,
+	log *slog.Logger, reg prometheus.Registerer,
+) (binlog.TransactionReader, error) {
+	var allowed []catalog.TableName
 	for _, t := range cfg.Source.AllowStatementWrites {
 		allowed = append(allowed, binlogName(t))
 	}
 	r, err := binlog.New(binlog.Options{
+		Hooks:                 hooks,
 		Name:                  cfg.Name,
 		Login:                 Login(cfg),
 		Addresses:             cfg.Source.Addresses,
 		Primary:               cfg.Source.ReadFrom == config.ReadFromPrimary,
 		ServerID:              cfg.Source.ServerID,
 		Tables:                watched,
-		OtherOutboxes:         hooks.OtherOutboxes,
 		Start:                 start,
 		Heartbeat:             cfg.Source.Heartbeat,
 		IgnoreStatementWrites: cfg.Source.OnStatementWrite == config.PolicyIgnore,
@@ -197,21 +205,8 @@ func OpenSource(
 		Own:                   ownTable(cfg),
 		SpoolDir:              SpoolDir(cfg),
 		SpoolLimit:            int64(cfg.Limits.Spool),
-		ReserveSpool:          hooks.ReserveSpool,
 		AssumeColumns:         cfg.Source.AssumeColumns,
-		Columns:               hooks.Columns,
-		Place:                 hooks.Place,
-		Gap:                   hooks.Gap,
-		Servers:               hooks.Servers,
-		BeforeWait:            hooks.BeforeWait,
-		Lost:                  hooks.Lost,
-		Retired:               hooks.Retired,
-		SchemaChanged:         hooks.SchemaChanged,
-		CatchUps:              hooks.CatchUps,
-		RenamedTo:             hooks.RenamedTo,
-		WatchUpdates:          hooks.WatchUpdates,
 		Linger:                cfg.Kafka.Linger,
-		Allowed:               hooks.Allowed,
 		Logger:                log,
 		Registerer:            reg,
 	})

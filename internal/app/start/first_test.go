@@ -12,8 +12,8 @@ import (
 	"outbox-relay/internal/app/edit"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/app/start"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 //tier:long
@@ -46,7 +46,7 @@ func TestACheckpointLeftOnAServerIsNotAFirstStart(t *testing.T) {
 		// Kafka makes a transaction visible shortly after it confirms the commit.
 		sandbox.Within(time.Minute, func() bool { _, err = setup.ReadCheckpoint(t.Context(), &old); return err == nil })
 		must(err)
-		got := relay.Sentence(start.CheckOtherStores(t.Context(), cfg, setup.RunOptions{}, time.Minute))
+		got := status.Sentence(start.CheckOtherStores(t.Context(), cfg, setup.RunOptions{}, time.Minute))
 		if !strings.Contains(got, "has a checkpoint in "+setup.StoreLocation(&old)) {
 			t.Errorf("store %s: got %q", store, got)
 		}

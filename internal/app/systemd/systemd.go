@@ -12,13 +12,13 @@ import (
 	"github.com/coreos/go-systemd/v22/daemon"
 
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/quote"
-	"outbox-relay/relay"
 )
 
 // Relay is a running relay.
-type Relay interface{ Status() relay.Status }
+type Relay interface{ Status() status.Status }
 
 // Notify reports that the service has started, and then sends its status and watchdog pings until ctx ends. Outside
 // systemd it returns at once.
@@ -80,7 +80,7 @@ func summary[R Relay](relays []R) string {
 		} else if s.ReloadError != "" && warning == "" {
 			warning = "the last reload failed: " + s.ReloadError
 		}
-		if s.Role == relay.RoleActive {
+		if s.Role == status.RoleActive {
 			active, lag = active+1, max(lag, s.LagSeconds)
 		}
 	}

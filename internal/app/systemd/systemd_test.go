@@ -8,13 +8,13 @@ import (
 	"testing"
 	"time"
 
-	"outbox-relay/relay"
+	"outbox-relay/internal/status"
 )
 
 // queued blocks in Status until the test sends one.
-type queued chan relay.Status
+type queued chan status.Status
 
-func (q queued) Status() relay.Status { return <-q }
+func (q queued) Status() status.Status { return <-q }
 
 func TestEachPingNeedsAStatusButNotReadiness(t *testing.T) {
 	t.Chdir(t.TempDir()) // an absolute path may be too long for a socket
@@ -41,10 +41,10 @@ func TestEachPingNeedsAStatusButNotReadiness(t *testing.T) {
 	if got := receive(); got != "READY=1" {
 		t.Fatalf("the first message is %q", got)
 	}
-	standby := relay.Status{Ready: true, Role: relay.RoleStandby}
-	for want, s := range map[string]relay.Status{
+	standby := status.Status{Ready: true, Role: status.RoleStandby}
+	for want, s := range map[string]status.Status{
 		"standby":                            standby,
-		"active for 1 of 2 sources, lag 7 s": {Ready: true, Role: relay.RoleActive, LagSeconds: 7},
+		"active for 1 of 2 sources, lag 7 s": {Ready: true, Role: status.RoleActive, LagSeconds: 7},
 		"a is not ready: halted":             {Name: "a", Reason: "halted\nMAINPID=1" + strings.Repeat("𝄞", 5000)},
 	} {
 		q <- standby

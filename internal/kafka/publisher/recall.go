@@ -3,16 +3,16 @@ package publisher
 import (
 	"slices"
 
-	"outbox-relay/internal/kafka/stall"
+	"outbox-relay/internal/sink"
 	"outbox-relay/router"
 )
 
 // A stalled partition would fill the buffer, and Publish would then block for all topics. So the relay recalls the
-// partition's records and keeps them elsewhere. The methods of isolator are documented in [stall.Sink].
+// partition's records and keeps them elsewhere. The methods of isolator are documented in [sink.Isolator].
 
 // Isolator returns the view of p through which a relay isolates stalled topics. Under transactions, Recall must not be
 // called.
-func (p *Publisher) Isolator() stall.Sink { return isolator{p} }
+func (p *Publisher) Isolator() sink.Isolator { return isolator{p} }
 
 type isolator struct{ p *Publisher }
 
@@ -20,7 +20,7 @@ func (i isolator) Stalling() <-chan struct{} { return i.p.stalling }
 
 func (i isolator) PartitionOf(rec *router.Record, n int32) int32 { return i.p.opts.PartitionOf(rec, n) }
 
-func (i isolator) Stalls() (stalls []stall.Topic) {
+func (i isolator) Stalls() (stalls []sink.StalledTopic) {
 	p := i.p
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -55,8 +55,8 @@ func (part *partition) hasStalledRecords() bool {
 }
 
 // describeStallLocked describes a topic's stall. If nothing of the topic is stalled, Records is 0.
-func (p *Publisher) describeStallLocked(t *topic) stall.Topic {
-	s := stall.Topic{Name: t.name, Count: int32(len(t.parts)), Denied: t.stall != "" && t.stall != StallFailing}
+func (p *Publisher) describeStallLocked(t *topic) sink.StalledTopic {
+	s := sink.StalledTopic{Name: t.name, Count: int32(len(t.parts)), Denied: t.stall != "" && t.stall != StallFailing}
 	// A stall is isolated if a broker has responded since it began. Otherwise all of Kafka may be down.
 	topicIsolated := t.stall != "" && !p.respondedAt.Before(t.stalledSince)
 	s.Isolated = s.Denied || topicIsolated // a denial is a response
@@ -100,7 +100,7 @@ func (p *Publisher) describeStallLocked(t *topic) stall.Topic {
 	return s
 }
 
-func (i isolator) Recall(name string, take bool, keep func(*router.Record, uint64) uint64) []stall.Record {
+func (i isolator) Recall(name string, take bool, keep func(*router.Record, uint64) uint64) []sink.RecalledRecord {
 	p := i.p
 	p.mu.Lock()
 	defer p.unlockAndRunCallbacks()
@@ -142,7 +142,7 @@ type recall struct {
 	topic   *topic
 	take    bool // remove records, instead of only giving them new sequence numbers
 	keep    func(*router.Record, uint64) uint64
-	records []stall.Record
+	records []sink.RecalledRecord
 }
 
 // fromPartition recalls the records of a stalled partition.
@@ -207,7 +207,7 @@ func (r *recall) remove(b *batch, skip int) {
 	for e := range b.entries() {
 		skip--
 		if skip < 0 {
-			rec := stall.Record{Record: e.record(r.topic.name, p.origins[e.origin()]), Seq: e.seq()}
+			rec := sink.RecalledRecord{Record: e.record(r.topic.name, p.origins[e.origin()]), Seq: e.seq()}
 			if b.alwaysPoison { // any other check is made again when the record returns
 				rec.Refusal = b.poison.Err
 			}

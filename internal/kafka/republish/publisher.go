@@ -11,9 +11,10 @@ import (
 	"time"
 
 	"outbox-relay/internal/kafka/publisher"
+	"outbox-relay/internal/poison"
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/sink"
 	"outbox-relay/internal/support/backoff"
-	"outbox-relay/relay"
 	"outbox-relay/relay/kafkasink"
 	"outbox-relay/router"
 )
@@ -27,7 +28,7 @@ type Publisher struct {
 	// SkipsRejected may be set before the first record.
 	SkipsRejected bool
 	// OnSkip, if set then too, sees each skipped record. Its calls may overlap.
-	OnSkip func(*relay.Poison, *router.Record)
+	OnSkip func(*poison.Poison, *router.Record)
 
 	ctx     context.Context
 	stop    context.CancelCauseFunc
@@ -38,16 +39,16 @@ type Publisher struct {
 	sent    int64
 	acked   atomic.Int64 // or skipped
 	skipped atomic.Int64
-	first   atomic.Pointer[relay.Poison] // of the skipped records
+	first   atomic.Pointer[poison.Poison] // of the skipped records
 }
 
 // StartPublisher returns a Publisher that runs until ctx ends or Close is called.
 func StartPublisher(ctx context.Context, o publisher.Options) (_ *Publisher, err error) {
 	p := &Publisher{mark: markAt(time.Now())}
-	p.sink, err = kafkasink.New(o, relay.SinkHooks{
+	p.sink, err = kafkasink.New(o, sink.Hooks{
 		Acked:    func(seqs []uint64) { p.acked.Add(int64(len(seqs))) },
-		Judge:    func(bad *relay.Poison, rec *router.Record) (*router.Record, bool) { return nil, p.skip(bad, rec) },
-		Poisoned: func(bad *relay.Poison) { p.stop(bad) },
+		Judge:    func(bad *poison.Poison, rec *router.Record) (*router.Record, bool) { return nil, p.skip(bad, rec) },
+		Poisoned: func(bad *poison.Poison) { p.stop(bad) },
 	})
 	if err != nil {
 		return nil, err
@@ -59,7 +60,7 @@ func StartPublisher(ctx context.Context, o publisher.Options) (_ *Publisher, err
 }
 
 // skip reports whether a rejected record is left out.
-func (p *Publisher) skip(bad *relay.Poison, rec *router.Record) bool {
+func (p *Publisher) skip(bad *poison.Poison, rec *router.Record) bool {
 	if p.SkipsRejected {
 		p.first.CompareAndSwap(nil, bad)
 		p.skipped.Add(1)
@@ -111,7 +112,7 @@ func (p *Publisher) Publish(rec *router.Record) error {
 	marked := *rec
 	marked.Headers = p.headers
 	err := p.sink.Publish(p.ctx, &marked, uint64(p.sent+1))
-	if bad, ok := errors.AsType[*relay.Poison](err); ok && p.skip(bad, rec) {
+	if bad, ok := errors.AsType[*poison.Poison](err); ok && p.skip(bad, rec) {
 		err = nil
 		p.acked.Add(1)
 	}

@@ -41,7 +41,7 @@ const (
 	maxKeptBuffer   = 1 << 20
 )
 
-// Encoder implements relay.Encoder. One goroutine at a time uses it.
+// Encoder implements sink.Encoder. One goroutine at a time uses it.
 type Encoder struct {
 	client         *Client
 	rules          []Rule

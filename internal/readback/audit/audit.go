@@ -27,15 +27,16 @@ import (
 	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/readback/auditing"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/table/rowscan"
 	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/internal/table/trouble"
-	"outbox-relay/relay"
 )
 
 const (
@@ -80,14 +81,14 @@ type Options struct {
 }
 
 // Auditor is the audit of one session. The relay runs it, and stores its State in every checkpoint. It implements
-// relay.Auditor, and its exported methods are safe for concurrent use.
+// auditing.Auditor, and its exported methods are safe for concurrent use.
 //
 // The cleanup calls Releases, ReleasedThrough and Unread, so that it deletes only rows that have been audited. These
 // methods report only how far the audit has come, and the audit also moves past missing rows. Those rows are safe
 // because the gate blocks the DELETE while their possible loss is open (cleanup.LossesVoidingAudit).
 type Auditor struct {
 	opts        *Options
-	relay       relay.AuditHooks // callbacks into the session, none of which blocks
+	relay       auditing.Hooks // callbacks into the session, none of which blocks
 	created     time.Time
 	ruleHistory *rulehistory.History // from the session's first checkpoint; may be nil
 
@@ -117,22 +118,22 @@ type Auditor struct {
 	// mu guards the fields below.
 	mu               sync.Mutex
 	state            state
-	encoded          json.RawMessage    // the cached result of State; nil after a change
-	skips            skippedRows        // unaudited rows that the relay deliberately did not publish
-	targets          []passTarget       // points at which a pass can end, oldest first; see targets.go
-	binlogReplacedAt time.Time          // see lastBinlogReplacement
-	tables           []relay.AuditTable // how each table is covered, for Status
-	foldCase         bool               // the server ignores the case of table names
-	waitingFor       string             // what the audit is waiting for, for Status; empty if nothing
-	verifiedByDigest int64              // rows of this session that a comparison of hashes alone has verified
-	sampling         bool               // the last pass that had rows read only the keys of some; see sample.go
-	missingInPass    int64              // missing rows of the current pass, which state does not count yet
-	err              error              // why the last pass failed; cleared when a pass reaches a later stage
+	encoded          json.RawMessage     // the cached result of State; nil after a change
+	skips            skippedRows         // unaudited rows that the relay deliberately did not publish
+	targets          []passTarget        // points at which a pass can end, oldest first; see targets.go
+	binlogReplacedAt time.Time           // see lastBinlogReplacement
+	tables           []status.AuditTable // how each table is covered, for Status
+	foldCase         bool                // the server ignores the case of table names
+	waitingFor       string              // what the audit is waiting for, for Status; empty if nothing
+	verifiedByDigest int64               // rows of this session that a comparison of hashes alone has verified
+	sampling         bool                // the last pass that had rows read only the keys of some; see sample.go
+	missingInPass    int64               // missing rows of the current pass, which state does not count yet
+	err              error               // why the last pass failed; cleared when a pass reaches a later stage
 }
 
 // New returns an Auditor that continues from stored, the value of Checkpoint.Audit. stored is empty on the first start.
 // New does no I/O.
-func New(o *Options, stored json.RawMessage, hooks relay.AuditHooks) *Auditor {
+func New(o *Options, stored json.RawMessage, hooks auditing.Hooks) *Auditor {
 	a := &Auditor{opts: o, relay: hooks, created: time.Now(), startOffsets: verify.Offsets{}}
 	a.ruleHistory = rulehistory.Decode(hooks.RuleHistory)
 	a.state, a.skips = decodeState(stored, o.Rules, a.created)
@@ -221,7 +222,7 @@ func (a *Auditor) runPasses(ctx context.Context) {
 		a.failures++
 		if !quiet && time.Since(warned) > warnInterval {
 			warned = time.Now()
-			a.opts.Logger.Warn("the audit cannot run; retrying", "err", relay.Sentence(err))
+			a.opts.Logger.Warn("the audit cannot run; retrying", "err", status.Sentence(err))
 		}
 		_ = backoff.Sleep(ctx, backoff.Delay(a.failures, watchInterval, min(a.opts.Delay, a.stage.retryLimit())))
 	}

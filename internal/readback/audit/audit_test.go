@@ -12,16 +12,17 @@ import (
 	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/readback/auditing"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/table/rulehistory"
-	"outbox-relay/relay"
 )
 
 const server = "3e11fa47-71ca-11e1-9e33-c80aa9429562"
 
-var noLosses = relay.AuditHooks{Losses: func() loss.List { return nil }, Save: func() {}}
+var noLosses = auditing.Hooks{Losses: func() loss.List { return nil }, Save: func() {}}
 
 func TestGapsAreTheIDsWithoutARow(t *testing.T) {
 	t.Parallel()
@@ -63,7 +64,7 @@ func TestABacklogIsAuditedInStepsThatARestartKeeps(t *testing.T) {
 	t.Parallel()
 	start := time.Now().Add(-time.Hour).Round(0)
 	minute := func(n int) time.Time { return start.Add(time.Duration(n) * time.Minute) }
-	a := New(&Options{Rules: map[string]Fingerprint{"a.b": {"r", "new"}}}, nil, relay.AuditHooks{
+	a := New(&Options{Rules: map[string]Fingerprint{"a.b": {"r", "new"}}}, nil, auditing.Hooks{
 		Save: func() {}, Losses: func() loss.List { return nil },
 		Done: func(_ *gtid.Set, at time.Time) bool { return at.Before(minute(10)) }, // the relay is behind too
 	})
@@ -113,7 +114,7 @@ func TestATableWithoutACursorIsHeldAfterASwitchOfModes(t *testing.T) {
 	position, _ := gtid.ParseSet(server + ":1-7")
 	polled := state{Through: time.Now(), Cursors: map[string]*cursor{"a.b": {Column: "id", idGaps: parseRanges("3+1")}}}
 	stored := SwitchMode(encodeState(polled, new(skippedRows)), position)
-	a := New(new(Options), stored, relay.AuditHooks{Losses: func() loss.List { return nil }})
+	a := New(new(Options), stored, auditing.Hooks{Losses: func() loss.List { return nil }})
 	held := func(name string) bool { return releasedThrough(a, catalog.TableName{Schema: "a", Name: name}).IsZero() }
 	if !a.state.Position.Equal(position) || formatRanges(a.state.Cursors["a.b"].idGaps) != "3+1" ||
 		held("b") || !held("c") {
@@ -129,7 +130,7 @@ func TestATableWithoutACursorIsHeldAfterASwitchOfModes(t *testing.T) {
 func TestRetentionWaitsForUnreadAndMissingRowsOfAnyAge(t *testing.T) {
 	t.Parallel()
 	losses := loss.List{{Reason: loss.Audit, From: time.Now()}}
-	a := New(new(Options), nil, relay.AuditHooks{Losses: func() loss.List { return losses }})
+	a := New(new(Options), nil, auditing.Hooks{Losses: func() loss.List { return losses }})
 	a.state = state{Through: time.Now(), Cursors: map[string]*cursor{
 		"a.serial": {Column: "id", After: "9", idGaps: parseRanges("3+1")}, "a.empty": {Column: "id"},
 		"a.dated": {Column: "at", After: "2026-01-02 03:04:05"},
@@ -204,9 +205,9 @@ func TestNothingUnprovedIsShownAsVerified(t *testing.T) {
 	} {
 		var losses loss.List
 		o := &Options{}
-		a := New(o, nil, relay.AuditHooks{Losses: func() loss.List { return losses }})
+		a := New(o, nil, auditing.Hooks{Losses: func() loss.List { return losses }})
 		a.state = state{Through: through, Passes: 1, Cursors: map[string]*cursor{table.String(): {}}}
-		a.tables = []relay.AuditTable{{Table: table.String(), Covered: true}}
+		a.tables = []status.AuditTable{{Table: table.String(), Covered: true}}
 		c.change(a, &losses)
 		st, clean := a.Status(), want == "verified through "
 		if !strings.Contains(st.Summary, want) || st.Verified != clean ||
@@ -232,7 +233,7 @@ func TestTheDefaultAuditHoldsBackOnlyTablesThatItCanCover(t *testing.T) {
 	} {
 		a := New(&Options{Deletes: true, ReleasesUncovered: c.byDefault}, nil, noLosses)
 		a.state, a.foldCase = state{Through: through, Passes: 1, UncoveredTables: []string{c.uncovered}}, c.foldCase
-		a.tables = []relay.AuditTable{{Table: c.uncovered}}
+		a.tables = []status.AuditTable{{Table: c.uncovered}}
 
 		st, got := a.Status(), releasedThrough(a, table)
 		if got.Equal(through) != c.released || (len(st.Warnings) > 0) != c.problem || st.Verified {
@@ -255,7 +256,7 @@ func TestUnknownRowsHoldDeletingBack(t *testing.T) {
 	} {
 		var losses loss.List
 		o := &Options{Deletes: c.deletes, Logger: slog.New(slog.DiscardHandler)}
-		a := New(o, nil, relay.AuditHooks{
+		a := New(o, nil, auditing.Hooks{
 			Losses: func() loss.List { return losses }, Save: func() {},
 			Lost: func(l loss.Loss) { losses = losses.Add(l, time.Now()) },
 		})
@@ -281,7 +282,7 @@ func TestUnknownRowsHoldDeletingBack(t *testing.T) {
 func TestTheCommandForUnknownRowsReachesTheOldest(t *testing.T) {
 	t.Parallel()
 	o := &Options{Logger: slog.New(slog.DiscardHandler)}
-	a := New(o, nil, relay.AuditHooks{Losses: func() loss.List { return nil }, Save: func() {}})
+	a := New(o, nil, auditing.Hooks{Losses: func() loss.List { return nil }, Save: func() {}})
 	now := time.Now().UTC()
 	for _, written := range []time.Time{now.Add(-time.Minute), now.Add(-time.Hour)} {
 		p := &pass{Auditor: a, previous: a.state, reader: new(outboxread.Reader)}
@@ -305,9 +306,9 @@ func TestALossOfHistoryOrOfRecordsVoidsWhatWasAudited(t *testing.T) {
 		loss.KafkaMarker: false, loss.StartLatest: true, loss.Skipped: true,
 	} {
 		losses := loss.List{}.Add(loss.Loss{Reason: reason}, time.Now().Add(-time.Hour))
-		a := New(&Options{Deletes: true}, nil, relay.AuditHooks{Losses: func() loss.List { return losses }})
+		a := New(&Options{Deletes: true}, nil, auditing.Hooks{Losses: func() loss.List { return losses }})
 		a.state.Position, _ = gtid.ParseSet(server + ":1-7")
-		a.state.Through, a.state.Passes, a.tables = time.Now(), 1, []relay.AuditTable{{Covered: true}}
+		a.state.Through, a.state.Passes, a.tables = time.Now(), 1, []status.AuditTable{{Covered: true}}
 		st, through := a.Status(), releasedThrough(a, catalog.TableName{})
 		if st.Verified != trusted || releases(a, id) != trusted || through.IsZero() == trusted ||
 			strings.Contains(strings.Join(problem.Lines(st.Warnings), " "), losses[0].ID) == trusted {
@@ -323,7 +324,7 @@ func TestDismissingAResetBeforeTheNextPassReleasesNoReusedGTID(t *testing.T) {
 	for _, early := range []bool{true, false} {
 		losses := loss.List{{Reason: loss.BinlogReset, To: time.Now().Add(-time.Minute)}}
 		o := &Options{Deletes: true, Logger: slog.New(slog.DiscardHandler)}
-		a := New(o, nil, relay.AuditHooks{
+		a := New(o, nil, auditing.Hooks{
 			Losses: func() loss.List { return losses }, Save: func() {},
 			Lost: func(l loss.Loss) { losses = losses.Add(l, time.Now()) },
 		})
@@ -352,7 +353,7 @@ func TestRowsFromBeforeTheAuditCouldFirstRunAreKept(t *testing.T) {
 	for failing, kept := range map[time.Duration]bool{time.Second: false, time.Hour: true} {
 		var losses loss.List
 		o := &Options{Delay: time.Minute, Deletes: true, Logger: slog.New(slog.DiscardHandler)}
-		a := New(o, nil, relay.AuditHooks{
+		a := New(o, nil, auditing.Hooks{
 			Losses: func() loss.List { return losses }, Save: func() {},
 			Lost: func(l loss.Loss) { losses = losses.Add(l, time.Now()) },
 		})
@@ -403,11 +404,11 @@ func TestAPolledTableThatWasUnreadableForAPassIsNotVerified(t *testing.T) {
 	var losses loss.List
 	table := outboxread.Table{Name: catalog.TableName{Schema: "a", Name: "b"}}
 	o := &Options{Deletes: true, Logger: slog.New(slog.DiscardHandler)}
-	a := New(o, nil, relay.AuditHooks{
+	a := New(o, nil, auditing.Hooks{
 		Losses: func() loss.List { return losses }, Save: func() {},
 		Lost: func(l loss.Loss) { losses = losses.Add(l, time.Now()) },
 	})
-	a.tables = []relay.AuditTable{{Covered: true}}
+	a.tables = []status.AuditTable{{Covered: true}}
 	passOver := func(readable bool) {
 		p := &pass{Auditor: a, previous: a.state, began: time.Now()}
 		if p.reader = (&outboxread.Reader{Tables: []outboxread.Table{table}}); readable {
@@ -450,7 +451,7 @@ func TestANewTableIsAuditedFromItsFirstSightDespiteARestart(t *testing.T) {
 func TestABinlogThatWasReplacedAfterAnEmptyPositionIsNotVerified(t *testing.T) {
 	t.Parallel()
 	moved := time.Now()
-	a := New(new(Options), nil, relay.AuditHooks{Losses: func() loss.List {
+	a := New(new(Options), nil, auditing.Hooks{Losses: func() loss.List {
 		return loss.List{{Reason: loss.OtherServer, To: moved}}
 	}})
 	for since, want := range map[time.Duration]int64{-time.Minute: 1, time.Minute: 0} {

@@ -5,14 +5,14 @@ import (
 	"time"
 
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/relay"
+	"outbox-relay/internal/readback/auditing"
 )
 
 func TestOnlyALongPassWaitsForTheRelayBeforeItReads(t *testing.T) {
 	t.Parallel()
 	for last, want := range map[string]bool{"5": false, "1100": false, "900000": true} {
 		waited := false
-		a := New(new(Options), nil, relay.AuditHooks{Done: func(*gtid.Set, time.Time) bool {
+		a := New(new(Options), nil, auditing.Hooks{Done: func(*gtid.Set, time.Time) bool {
 			waited = true
 			return true
 		}})

@@ -13,9 +13,9 @@ import (
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/checks"
 	"outbox-relay/internal/readback/outboxread"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/table/rowscan"
-	"outbox-relay/relay"
 )
 
 // To find a table's new rows without scanning the whole table, the audit needs an indexed column whose values grow with
@@ -127,8 +127,8 @@ func isWalkable(c *catalog.Column) bool {
 
 // coverage describes, for "status" and "check", how the audit covers a table: by a walk and the binlog, by only one of
 // the two, or not at all.
-func (k walkKey) coverage(table catalog.TableName, rows *outboxread.Reader) relay.AuditTable {
-	t := relay.AuditTable{Table: table.String(), Covered: true}
+func (k walkKey) coverage(table catalog.TableName, rows *outboxread.Reader) status.AuditTable {
+	t := status.AuditTable{Table: table.String(), Covered: true}
 	switch {
 	case k.column != "" && rows.Binlog != nil:
 		t.Coverage = "reads the table in order of " + k.column + ", and the binlog for deleted rows"

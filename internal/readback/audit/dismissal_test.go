@@ -9,14 +9,14 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/readback/auditing"
 	"outbox-relay/internal/readback/outboxread"
-	"outbox-relay/relay"
 )
 
 func TestUnreadablePartsOfTheBinlogAreNotCountedAsRows(t *testing.T) {
 	t.Parallel()
 	o := &Options{Logger: slog.New(slog.DiscardHandler)}
-	hooks := relay.AuditHooks{Losses: noLosses.Losses, Save: func() {}}
+	hooks := auditing.Hooks{Losses: noLosses.Losses, Save: func() {}}
 	a := New(o, nil, hooks)
 	a.state.Through = time.Now().Add(-time.Hour)
 
@@ -46,7 +46,7 @@ func TestUnreadablePartsOfTheBinlogAreNotCountedAsRows(t *testing.T) {
 func TestADismissalOutlastsARestartButCoversNoLaterRows(t *testing.T) {
 	t.Parallel()
 	o := &Options{Logger: slog.New(slog.DiscardHandler)}
-	hooks := relay.AuditHooks{Losses: noLosses.Losses, Save: func() {}}
+	hooks := auditing.Hooks{Losses: noLosses.Losses, Save: func() {}}
 	for end, unknown := range map[time.Duration]int64{-time.Minute: 0, time.Hour: 1} {
 		a := New(o, nil, hooks)
 		a.state.Through = time.Now().Add(-time.Hour)
@@ -84,7 +84,7 @@ func TestARestoreKeepsTheTimeAtWhichItWasNoted(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var losses loss.List
-		a := New(new(Options), nil, relay.AuditHooks{Losses: func() loss.List { return losses }})
+		a := New(new(Options), nil, auditing.Hooks{Losses: func() loss.List { return losses }})
 		for range 2 {
 			time.Sleep(100 * time.Millisecond)
 			restored := time.Now()

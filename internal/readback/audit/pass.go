@@ -12,8 +12,8 @@ import (
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/table/rulehistory"
-	"outbox-relay/relay"
 )
 
 // A pass is one round of the audit: it checks the rows that were committed since the previous pass began. The Auditor
@@ -33,11 +33,11 @@ type pass struct {
 	previous     state              // the progress at the start of this pass
 	reader       *outboxread.Reader // lists and reads the tables; reader.Binlog is nil in poll mode
 	conn         *mysqlconn.Conn
-	window       *verify.Window     // compares the rows with Kafka, preferring a row's INSERT if it has both
-	removedRules rulehistory.Rules  // rules removed since the last pass, whose tables are audited one last time
-	walks        []*tableWalk       // one for each table that has a walk column and can be read
-	coverage     []relay.AuditTable // one for each of reader.Tables, in the same order
-	sample       *sample            // the rows of which only the keys are read; nil if all rows are read in full
+	window       *verify.Window      // compares the rows with Kafka, preferring a row's INSERT if it has both
+	removedRules rulehistory.Rules   // rules removed since the last pass, whose tables are audited one last time
+	walks        []*tableWalk        // one for each table that has a walk column and can be read
+	coverage     []status.AuditTable // one for each of reader.Tables, in the same order
+	sample       *sample             // the rows of which only the keys are read; nil if all rows are read in full
 
 	readFromStart  map[string]bool                 // polled tables that are new or reuse ids, so all their rows are read
 	excludedTables map[catalog.TableName]bool      // tables that this pass cannot read, and leaves to a later pass

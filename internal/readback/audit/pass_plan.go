@@ -7,8 +7,8 @@ import (
 
 	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/readback/outboxread"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/support/backoff"
-	"outbox-relay/relay"
 )
 
 // This file plans a pass: it finds the current ends of the binlog and of the tables, and the new rows of each table.
@@ -59,7 +59,7 @@ func (p *pass) findCurrentEnds(ctx context.Context) (err error) {
 					return err
 				}
 				p.coverage = append(p.coverage,
-					relay.AuditTable{Table: t.Name.String(), Covered: true, Coverage: coverageUnreadable})
+					status.AuditTable{Table: t.Name.String(), Covered: true, Coverage: coverageUnreadable})
 				continue
 			}
 		}

@@ -11,8 +11,8 @@ import (
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/support/quote"
-	"outbox-relay/relay"
 )
 
 // This file reports the state of the Auditor. Status builds the audit's part of "outbox-relay status", including its
@@ -29,7 +29,7 @@ const (
 )
 
 // Status returns the audit's progress and its problems. It does no I/O.
-func (a *Auditor) Status() relay.AuditStatus {
+func (a *Auditor) Status() status.Audit {
 	a.mu.Lock()
 	// s is the progress as of the last completed pass, so it does not count the missing rows that the current pass has
 	// reported (newlyMissing). There are two times up to which rows have been audited:
@@ -48,9 +48,9 @@ func (a *Auditor) Status() relay.AuditStatus {
 
 	// unknown counts no rows if an operator has dismissed them, or if a day has passed without a new unknown row.
 	unknown, lag := a.reportableUnknown(s.Unknown, now), max(now.Sub(cmp.Or(through, a.created)), 0)
-	st := relay.AuditStatus{
+	st := status.Audit{
 		Since: s.Since.UTC(), LagSeconds: lag.Seconds(), Checked: s.Checked, Repaired: s.Repaired,
-		Error: relay.Sentence(err), Sampling: sampling,
+		Error: status.Sentence(err), Sampling: sampling,
 		// An unreadable binlog may hide rows, so the count that the alert and Clean depend on must not be 0 then.
 		Unknown: max(unknown.knownRows(), min(unknown.UnreadParts, 1)),
 	}
@@ -65,9 +65,9 @@ func (a *Auditor) Status() relay.AuditStatus {
 	}
 
 	// The list of tables may be cut off, so the least covered tables come first.
-	uncovered := slices.DeleteFunc(slices.Clone(tables), func(t relay.AuditTable) bool { return t.Covered })
-	binlogOnly := slices.DeleteFunc(slices.Clone(tables), func(t relay.AuditTable) bool { return !t.BinlogOnly })
-	read := slices.DeleteFunc(slices.Clone(tables), func(t relay.AuditTable) bool { return !t.Covered || t.BinlogOnly })
+	uncovered := slices.DeleteFunc(slices.Clone(tables), func(t status.AuditTable) bool { return t.Covered })
+	binlogOnly := slices.DeleteFunc(slices.Clone(tables), func(t status.AuditTable) bool { return !t.BinlogOnly })
+	read := slices.DeleteFunc(slices.Clone(tables), func(t status.AuditTable) bool { return !t.Covered || t.BinlogOnly })
 	st.Tables = slices.Concat(uncovered, binlogOnly, read)[:min(len(tables), maxShownTables)]
 
 	// Clean means that no row is missing or unknown. Verified also requires that every table was read directly, because a
@@ -166,7 +166,7 @@ func unknownProblem(rows int64, why string, from time.Time) problem.Problem {
 // formatSummary returns a line such as "verified through 09:59:39 UTC, 0 missing". The line says "checked" instead
 // unless verified is set. total, uncovered and binlogOnly count all tables, even those that st.Tables omits. The count
 // of missing rows is included only if withMissing is set.
-func formatSummary(st *relay.AuditStatus, verified bool, total, uncovered, binlogOnly int, now time.Time,
+func formatSummary(st *status.Audit, verified bool, total, uncovered, binlogOnly int, now time.Time,
 	withMissing bool) string {
 	layout := time.TimeOnly
 	if now.Sub(st.Through) > 12*time.Hour {

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"outbox-relay/relay"
+	"outbox-relay/internal/status"
 )
 
 func TestTheSummaryCountsTablesThatAreNotListed(t *testing.T) {
@@ -22,7 +22,7 @@ func TestTheSummaryCountsTablesThatAreNotListed(t *testing.T) {
 		a := New(&Options{}, nil, noLosses)
 		a.state = state{Through: time.Now(), Passes: 1}
 		for i := range c.uncovered + c.covered {
-			a.tables = append(a.tables, relay.AuditTable{Covered: i < c.covered})
+			a.tables = append(a.tables, status.AuditTable{Covered: i < c.covered})
 		}
 
 		if st := a.Status(); !strings.HasPrefix(st.Summary, c.want) || !strings.HasPrefix(st.Qualified, c.want) {

@@ -14,14 +14,13 @@ import (
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/support/backoff"
-	"outbox-relay/relay"
 	"outbox-relay/router"
 )
 
 // This file reads past outbox rows from the binlog, which has each row as it was inserted, even if the row has since
 // been changed or deleted. The main callers are verify and replay.
 //
-// It uses the relay's own binlog reader (a relay.Source), which is built to run forever. To make the read finite,
+// It uses the relay's own binlog reader (a binlog.TransactionReader), which is built to run forever. To make the read finite,
 // readAndAdvance first notes which transactions the server has committed, and stops when it has read them. It also
 // stops at the end of the selected time range, or if the server stays unreachable.
 
@@ -72,12 +71,17 @@ func (r *Reader) ReadAfter(ctx context.Context, c *checkpoint.Checkpoint, s Sele
 	return r.readAndAdvance(ctx, &own, s, followDDL, visit)
 }
 
+// TableChoice changes which tables a binlog reader watches, which are normally those of the rules.
+type TableChoice struct {
+	Former []catalog.TableName // the former names of renamed tables, which are watched too
+	Only   catalog.TableName   // if it is set and has a rule, it is watched instead of all others
+}
+
 // openBinlog opens the binlog at start. The source also returns the rows that a renamed table received under its former
 // name.
-func (r *Reader) openBinlog(start *gtid.Set, hooks relay.SourceHooks) (relay.Source, error) {
-	hooks.Former, hooks.RenamedTo = r.Renames.FormerNames(), r.Renames.RenamedTo
-	hooks.OtherOutboxes = r.OtherOutboxes
-	return r.Binlog.Open(start, hooks)
+func (r *Reader) openBinlog(start *gtid.Set, hooks binlog.Hooks, only catalog.TableName) (binlog.TransactionReader, error) {
+	hooks.RenamedTo, hooks.OtherOutboxes = r.Renames.RenamedTo, r.OtherOutboxes
+	return r.Binlog.Open(start, hooks, TableChoice{Former: r.Renames.FormerNames(), Only: only})
 }
 
 // readAndAdvance calls visit for each selected row after the position c.GTIDSet. Even if it fails, it replaces
@@ -94,12 +98,13 @@ func (r *Reader) readAndAdvance(
 		return err
 	}
 
-	hooks := relay.SourceHooks{Columns: c.Columns, Servers: c.Servers, Lost: r.OnUnreadable}
+	hooks := binlog.Hooks{Columns: c.Columns, Servers: c.Servers, Lost: r.OnUnreadable}
 	// If one table is selected, do not decode the others. Their rows could fail the read: for example, the rows of a
 	// tenant whose tables were dropped may be unreadable. After a rename, the selected table's rows may be under another
 	// name, so all tables are decoded.
+	var only catalog.TableName
 	if !s.Table.IsPattern() && len(r.Renames.Tables) == 0 {
-		hooks.Only = catalog.TableName(s.Table)
+		only = catalog.TableName(s.Table)
 	}
 
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -115,7 +120,7 @@ func (r *Reader) readAndAdvance(
 		}
 	}
 
-	source, err := r.openBinlog(c.GTIDSet, hooks)
+	source, err := r.openBinlog(c.GTIDSet, hooks, only)
 	if err != nil {
 		return err
 	}
@@ -209,7 +214,7 @@ func (r *Reader) Executed(ctx context.Context) (*gtid.Set, error) {
 
 // awaitOutage blocks until the source has been failing for queryTimeout, or until ctx ends, and returns the error. The
 // source itself would retry forever, so the caller cancels the read with this error.
-func awaitOutage(ctx context.Context, source relay.Source) error {
+func awaitOutage(ctx context.Context, source binlog.TransactionReader) error {
 	for backoff.Sleep(ctx, time.Second) == nil {
 		// Searching means that the source has connected again, and the server has not sent anything new yet. That is not an
 		// outage, even though the last error is still set.

@@ -25,10 +25,10 @@ import (
 	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/sink"
 	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/table/rowscan"
 	"outbox-relay/internal/table/rulehistory"
-	"outbox-relay/relay"
 	"outbox-relay/router"
 )
 
@@ -42,7 +42,7 @@ type Reader struct {
 	Tables   []Table         // the outbox tables that currently exist
 	FoldCase bool            // the server ignores the case of table names
 	Router   *router.Router  // turns rows into records
-	Encoder  relay.Encoder   // encodes records for the Schema Registry; may be nil
+	Encoder  sink.Encoder    // encodes records for the Schema Registry; may be nil
 	RowLimit int64           // the largest row that is read in full, in bytes
 	Binlog   *Binlog         // nil in poll mode
 
@@ -87,7 +87,7 @@ type Binlog struct {
 	// returns the oldest position. It returns ErrPurged if the binlog does not go back to t.
 	PositionAt func(ctx context.Context, t time.Time) (*gtid.Set, error)
 	// Open returns a source of the transactions that follow start.
-	Open func(start *gtid.Set, hooks relay.SourceHooks) (relay.Source, error)
+	Open func(start *gtid.Set, hooks binlog.Hooks, tables TableChoice) (binlog.TransactionReader, error)
 	// ResumeAfterGaps is for a binlog that includes the archived files in source.binlog_dir, some of which may be missing
 	// or unreadable. Each function returns a position at which ReadBinlog can continue after such a gap, and the oldest
 	// position comes first. ReadBinlog reports the gap to Reader.OnUnreadable. If the list is empty, ReadBinlog fails at
@@ -226,7 +226,7 @@ func (r *Reader) RoutedName(table catalog.TableName) catalog.TableName {
 
 // WithRules returns a copy of r that builds records with other rules, such as those of an earlier rule period. The copy
 // has its own cache of bindings, but shares everything else with r, including Conn.
-func (r *Reader) WithRules(rules *router.Router, encoder relay.Encoder) *Reader {
+func (r *Reader) WithRules(rules *router.Router, encoder sink.Encoder) *Reader {
 	other := *r
 	other.Router, other.Encoder = rules, encoder
 	other.bindings, other.plain = nil, nil

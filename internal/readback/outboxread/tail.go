@@ -7,8 +7,8 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/problem/loss"
-	"outbox-relay/relay"
 )
 
 // The audit and the watch command repeatedly read the part of the binlog that is new since their last read. Connecting
@@ -37,7 +37,7 @@ type Tail struct {
 	reader  *Reader
 	ctx     context.Context
 	cancel  context.CancelCauseFunc
-	source  relay.Source
+	source  binlog.TransactionReader
 	read    *gtid.Set           // the transactions that have been read
 	next    *binlog.Transaction // received, but after the end of the last ReadThrough; or nil
 	updates uint64              // the source's count of updates at the last call of Updated
@@ -55,9 +55,9 @@ func (r *Reader) OpenTail(ctx context.Context, start *gtid.Set, columns json.Raw
 		columns = r.unchanged.at(start)
 	}
 
-	t.source, err = r.openBinlog(start, relay.SourceHooks{
+	t.source, err = r.openBinlog(start, binlog.Hooks{
 		Columns: columns, Servers: r.allowedMissing, Lost: func(l loss.Loss) { t.OnUnreadable(l) },
-	})
+	}, catalog.TableName{})
 	if err != nil {
 		return nil, err
 	}

@@ -9,11 +9,10 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/relay"
 )
 
 // unused avoids a field that would hide the method Source.
-type unused = relay.Source
+type unused = binlog.TransactionReader
 
 // searchingSource sends a heartbeat each second, and one transaction at a given second.
 type searchingSource struct {

@@ -12,13 +12,14 @@ import (
 	"outbox-relay/internal/kafka/publisher"
 	"outbox-relay/internal/kafka/recordsize"
 	"outbox-relay/internal/permit"
+	"outbox-relay/internal/poison"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
 	"outbox-relay/internal/repair/fix"
 	"outbox-relay/internal/repair/poisonread"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/status/stored"
-	"outbox-relay/relay"
 	"outbox-relay/router"
 )
 
@@ -64,7 +65,7 @@ func (w *world) Send(_ context.Context, records ...*router.Record) ([]*router.Re
 			return records[:n], err
 		}
 		if !w.produce(rec) {
-			return records[:n], &deadletter.RefusedError{Err: &relay.Poison{Reason: publisher.ReasonTooLarge}}
+			return records[:n], &deadletter.RefusedError{Err: &poison.Poison{Reason: publisher.ReasonTooLarge}}
 		}
 	}
 	return records, nil
@@ -85,11 +86,11 @@ func (w *world) progress(context.Context, string) (_ *deadletter.Progress, err e
 
 // These implement fix.Relay.
 
-func (w *world) Status() (*relay.Status, error) {
-	st := &relay.Status{Role: relay.RoleActive, Ready: w.halt == nil, CaughtUp: true, Halt: w.halt}
+func (w *world) Status() (*status.Status, error) {
+	st := &status.Status{Role: status.RoleActive, Ready: w.halt == nil, CaughtUp: true, Halt: w.halt}
 	st.Checkpoint.SavedAt, st.Checkpoint.GTIDSet = time.Now(), firstTransactions(w.saved()).String()
 	for _, l := range w.stored.Losses {
-		st.PossibleLosses = append(st.PossibleLosses, relay.DescribeLoss(l, nil))
+		st.PossibleLosses = append(st.PossibleLosses, status.DescribeLoss(l, nil))
 	}
 
 	found := stored.Problems(&w.stored)
@@ -97,7 +98,7 @@ func (w *world) Status() (*relay.Status, error) {
 		found = append(found, problem.Problem{Code: problem.PoisonRow, Subject: w.halt.Position, Blocks: true})
 	}
 	if w.stalls() {
-		st.Ready, st.Stall = false, &relay.StallStatus{Topics: []relay.StalledTopic{{Topic: missingTopic, SkipCommand: "s"}}}
+		st.Ready, st.Stall = false, &status.Stall{Topics: []status.StalledTopic{{Topic: missingTopic, SkipCommand: "s"}}}
 		found = append(found, problem.Problem{Code: problem.TopicStalled, Topic: missingTopic, Blocks: true})
 	}
 	progress, err := w.progress(context.Background(), "")

@@ -21,10 +21,11 @@ import (
 	"outbox-relay/internal/kafka/republish"
 	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/permit"
+	"outbox-relay/internal/poison"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/problem/rowlist"
 	"outbox-relay/internal/readback/outboxread"
-	"outbox-relay/relay"
+	"outbox-relay/internal/status"
 	"outbox-relay/router"
 )
 
@@ -86,7 +87,7 @@ type world struct {
 	decoded *deadletter.Progress // of place; may be nil
 
 	passed int // rows
-	halt   *relay.HaltStatus
+	halt   *status.Halt
 	stored checkpoint.Checkpoint
 	permit *permit.Cursor // may be nil
 	// crashesAfter is how many rows of permits the relay takes before it is killed; negative for no limit.
@@ -244,7 +245,7 @@ func (w *world) runRelay() {
 		case w.policy == "skip", row.skippedByHand:
 			w.listAsSkipped(row, reason)
 		case w.policy == "halt":
-			w.halt = &relay.HaltStatus{
+			w.halt = &status.Halt{
 				GTID: row.transaction, Position: row.transaction + "#0", Table: lifeTable, ID: row.id, PoisonReason: reason,
 			}
 			return
@@ -325,7 +326,7 @@ func (w *world) passes(row *lifeRow, reason router.Reason) bool {
 
 func (w *world) isParked(rec *router.Record) bool {
 	return w.policy == "park" && slices.ContainsFunc(w.letters[max(w.place.Offset, 0):], func(l publisher.Letter) bool {
-		info, _ := relay.ReadDeadLetter(l.Record)
+		info, _ := poison.ReadDeadLetter(l.Record)
 		return info.Topic == rec.Topic && string(l.Record.Key) == string(rec.Key)
 	})
 }
@@ -345,7 +346,7 @@ func (w *world) addLetter(rec *router.Record, reason string, row *lifeRow) {
 	if len(rec.Value) > deadLimit {
 		out.Value = nil
 	}
-	if _, err := relay.Redrive(out); err != nil {
+	if _, err := poison.Redrive(out); err != nil {
 		add("dead-letter-id", row.id)
 	}
 	add(router.PositionHeader, row.transaction+"#0")

@@ -6,7 +6,7 @@ import (
 
 	"outbox-relay/config"
 	"outbox-relay/internal/problem"
-	"outbox-relay/relay"
+	"outbox-relay/internal/status"
 )
 
 // checkingRelay is a Relay that never finishes checking for some problems.
@@ -16,8 +16,8 @@ type checkingRelay struct {
 	codes []problem.Code
 }
 
-func (r checkingRelay) Status() (*relay.Status, error) {
-	return &relay.Status{Role: relay.RoleActive, Ready: true, Checking: r.codes}, nil
+func (r checkingRelay) Status() (*status.Status, error) {
+	return &status.Status{Role: status.RoleActive, Ready: true, Checking: r.codes}, nil
 }
 
 func TestFixWaitsOnlyForTheCountOfDeadLetters(t *testing.T) {

@@ -8,7 +8,7 @@ import (
 
 	"outbox-relay/internal/problem/rowlist"
 	"outbox-relay/internal/readback/verify"
-	"outbox-relay/relay"
+	"outbox-relay/internal/status"
 )
 
 // Looking for the lists can take as long as backlogTimeout, which a run that has corrected nothing must not spend.
@@ -124,7 +124,7 @@ func TestTheBriefWaitForABusyRelayFailsOnlyIfTheRunIsInterrupted(t *testing.T) {
 		given{filledIDs("")}.onIncident(t, func(ctx context.Context, in *problemRun, _ *trial) {
 			ctx, cancel := context.WithTimeout(ctx, limit)
 			defer cancel()
-			in.Relay = alteredRelay{in.Relay, func(st *relay.Status) { st.CaughtUp = false }}
+			in.Relay = alteredRelay{in.Relay, func(st *status.Status) { st.CaughtUp = false }}
 			in.status.CaughtUp = false
 
 			began := time.Now()

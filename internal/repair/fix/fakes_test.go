@@ -19,8 +19,8 @@ import (
 	"outbox-relay/internal/problem/rowlist"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/status/stored"
-	"outbox-relay/relay"
 )
 
 // world is a relay, its source and an operator who agrees to every plan.
@@ -33,8 +33,8 @@ type world struct {
 	stored   checkpoint.Checkpoint
 	// halts are those that the relay meets, in turn. A skip passes one.
 	halts   []halt
-	stall   *relay.StallStatus // may be nil
-	waiting []string           // the ids that its skip lists
+	stall   *status.Stall // may be nil
+	waiting []string      // the ids that its skip lists
 	// rows are what a comparison finds, and logged what it finds besides if it reads the binlog. A repair delivers
 	// the missing and different ones.
 	rows, logged []verify.Finding
@@ -53,7 +53,7 @@ type world struct {
 }
 
 type halt struct {
-	relay.HaltStatus
+	status.Halt
 
 	code     problem.Code
 	inFlight int
@@ -110,16 +110,16 @@ func (w *world) expect(t *testing.T, q Request, want outcome) {
 	}
 }
 
-func (w *world) Status() (*relay.Status, error) {
-	st := &relay.Status{Role: relay.RoleActive, Ready: true, CaughtUp: true}
+func (w *world) Status() (*status.Status, error) {
+	st := &status.Status{Role: status.RoleActive, Ready: true, CaughtUp: true}
 	st.Checkpoint.SavedAt, st.Checkpoint.GTIDSet = time.Now(), w.position
 	found := append(stored.Problems(&w.stored), w.warnings...)
 	for _, l := range w.stored.Losses {
-		st.PossibleLosses = append(st.PossibleLosses, relay.DescribeLoss(l, nil))
+		st.PossibleLosses = append(st.PossibleLosses, status.DescribeLoss(l, nil))
 	}
 	if len(w.halts) > 0 {
 		h := w.halts[0]
-		st.Halt, st.Ready = &h.HaltStatus, false
+		st.Halt, st.Ready = &h.Halt, false
 		st.Sink.InFlightRecords = h.inFlight
 		found = append(found, problem.Problem{Code: h.code, Subject: h.Position, Blocks: true})
 	}

@@ -17,9 +17,8 @@ import (
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/problem/rowlist"
-	"outbox-relay/internal/report"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/support/backoff"
-	"outbox-relay/relay"
 )
 
 const (
@@ -95,7 +94,7 @@ type Job struct {
 	CompleteCommand func(command string) string
 	// BeginRepair tells the relay that the work on a problem begins, so that the relay can log it. The returned function
 	// reports the result. BeginRepair may be nil.
-	BeginRepair func(id string) (end func(report.Repair))
+	BeginRepair func(id string) (end func(status.Repair))
 
 	// publishedFromTable has the rows whose table's version was published during this job, in place of a dead letter or a
 	// poison INSERT. The cleanup may delete such a row at once, and then no comparison can find it.
@@ -131,7 +130,7 @@ func (j *Job) Run(ctx context.Context) (o Outcome, err error) {
 
 	// An instance reports the standby role whenever it has no session. If it is halted or not ready, it has problems of
 	// its own to work on, so only a healthy instance counts as a standby here.
-	isStandby := st.Role != relay.RoleActive && st.Halt == nil && st.Ready
+	isStandby := st.Role != status.RoleActive && st.Halt == nil && st.Ready
 	if j.ID == "" && isStandby {
 		return o, fmt.Errorf("this instance of %s is a standby; run fix on the active instance", j.Config.Name)
 	}
@@ -169,7 +168,7 @@ func (j *Job) Run(ctx context.Context) (o Outcome, err error) {
 // until it has counted its dead letters, and its Status.Problems is nil until then. The function waits for that count,
 // unless the relay already reports some problem. It does not wait for the relay's other checks, which can take
 // minutes: fix looks for leftover rows itself.
-func (j *Job) awaitCountedStatus(ctx context.Context) (*relay.Status, error) {
+func (j *Job) awaitCountedStatus(ctx context.Context) (*status.Status, error) {
 	for deadline := time.Now().Add(deadLetterCountTimeout); time.Now().Before(deadline); {
 		st, err := j.Relay.Status()
 		if err != nil || st.Problems != nil {
@@ -219,7 +218,7 @@ func (j *Job) runEach(ctx context.Context, selected, unlisted []problem.Problem)
 	return remains, errors.Join(errs...)
 }
 
-func findProblem(st *relay.Status, match func(problem.Problem) bool) (problem.Problem, bool) {
+func findProblem(st *status.Status, match func(problem.Problem) bool) (problem.Problem, bool) {
 	list := st.Problems
 	if i := slices.IndexFunc(list, match); i >= 0 {
 		return list[i], true
@@ -230,7 +229,7 @@ func findProblem(st *relay.Status, match func(problem.Problem) bool) (problem.Pr
 // findCurrentProblem looks up a problem from an earlier status in the status st. If the problem has gained rows in the
 // meantime, the result has a different id. Only possible losses, row lists (of skipped or updated rows) and the audit's
 // unknown rows are followed to a new id. The second result is false if the problem is no longer open.
-func findCurrentProblem(st *relay.Status, old problem.Problem) (problem.Problem, bool) {
+func findCurrentProblem(st *status.Status, old problem.Problem) (problem.Problem, bool) {
 	if p, found := findProblem(st, func(p problem.Problem) bool { return p.ID == old.ID }); found {
 		return p, true
 	}

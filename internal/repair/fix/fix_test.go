@@ -13,7 +13,7 @@ import (
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/readback/verify"
-	"outbox-relay/relay"
+	"outbox-relay/internal/status"
 )
 
 var (
@@ -133,7 +133,7 @@ func (u *unstored) Dismiss(context.Context, string) error {
 	return errors.New("the dismissal is not stored yet")
 }
 
-func (u *unstored) Status() (*relay.Status, error) {
+func (u *unstored) Status() (*status.Status, error) {
 	if u.dismissed {
 		return new(world).Status()
 	}

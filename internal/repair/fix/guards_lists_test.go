@@ -9,7 +9,7 @@ import (
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/problem/rowlist"
 	"outbox-relay/internal/readback/verify"
-	"outbox-relay/relay"
+	"outbox-relay/internal/status"
 )
 
 // onIncident calls a step of the work on a problem, for guards that a whole run hides behind others.
@@ -29,10 +29,10 @@ func failsAt(call int) func(*trial) { return func(w *trial) { w.failAt = call } 
 type alteredRelay struct {
 	Relay
 
-	alter func(*relay.Status)
+	alter func(*status.Status)
 }
 
-func (r alteredRelay) Status() (*relay.Status, error) {
+func (r alteredRelay) Status() (*status.Status, error) {
 	st, err := r.Relay.Status()
 	r.alter(st)
 	return st, err
@@ -42,12 +42,12 @@ func TestNothingEndsInTheWrongStateOfTheRelay(t *testing.T) {
 	for name, c := range map[string]struct {
 		given   given
 		request Request
-		alter   func(*relay.Status)
+		alter   func(*status.Status)
 	}{
-		"a standby":     {given{lossOf(loss.Purged)}, bare, func(st *relay.Status) { st.Role = relay.RoleStandby }},
-		"a snapshot":    {given{stalled("b")}, givingUp, func(st *relay.Status) { st.Snapshot = new(relay.SnapshotStatus) }},
-		"a pause":       {given{stalled("b")}, givingUp, func(st *relay.Status) { st.PausedSince = time.Now() }},
-		"another topic": {given{stalled("b")}, givingUp, func(st *relay.Status) { st.Stall.Topics[0].Topic = "other" }},
+		"a standby":     {given{lossOf(loss.Purged)}, bare, func(st *status.Status) { st.Role = status.RoleStandby }},
+		"a snapshot":    {given{stalled("b")}, givingUp, func(st *status.Status) { st.Snapshot = new(status.Snapshot) }},
+		"a pause":       {given{stalled("b")}, givingUp, func(st *status.Status) { st.PausedSince = time.Now() }},
+		"another topic": {given{stalled("b")}, givingUp, func(st *status.Status) { st.Stall.Topics[0].Topic = "other" }},
 	} {
 		w := c.given.try(t, c.request, func(ctx context.Context, job *Job) {
 			job.Relay = alteredRelay{job.Relay, c.alter}
@@ -75,7 +75,7 @@ func TestAProblemThatIsNoLongerListedMayStillBeOpen(t *testing.T) {
 		append(given{skippedIDs("7")}, c.given...).onIncident(t, func(ctx context.Context, in *problemRun, _ *trial) {
 			in.problem.ID = in.ID
 			if c.standby {
-				in.status.Role = relay.RoleStandby
+				in.status.Role = status.RoleStandby
 			}
 			if got := in.wasClosedMeanwhile(ctx); got != c.closed {
 				t.Errorf("%s: got %t", name, got)
@@ -190,7 +190,7 @@ func TestGuardsOfASearch(t *testing.T) {
 		},
 		"behind a halt": {given{unlisted("a"), waits, poisonHalt}, vouching, early},
 		"behind a stall": {
-			given{unlisted("a"), waits, func(w *trial) { w.stall = new(relay.StallStatus) }}, vouching, early,
+			given{unlisted("a"), waits, func(w *trial) { w.stall = new(status.Stall) }}, vouching, early,
 		},
 	})
 

@@ -72,7 +72,7 @@ func TestARowThatAPermitHasNotPassedIsNotPublished(t *testing.T) {
 
 func TestAnEarlierHaltIsNotGivenUpForARefusedRow(t *testing.T) {
 	given{func(w *trial) { w.world = deployed("cc") }}.onIncident(t, func(ctx context.Context, in *problemRun, w *trial) {
-		in.status.Halt, in.status.Sink.InFlightRecords = &w.halts[1].HaltStatus, 1
+		in.status.Halt, in.status.Sink.InFlightRecords = &w.halts[1].Halt, 1
 		w.rows[1].NoTopic = true
 		if err := newPoisonRun(in).giveUpRow(ctx); !isOpenError(err) || w.hasEnded() {
 			t.Errorf("it did %q (error: %v)", w.did, err)

@@ -8,11 +8,11 @@ import (
 	"time"
 
 	"outbox-relay/internal/deadletter"
+	"outbox-relay/internal/poison"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/problem/rowlist"
 	"outbox-relay/internal/readback/verify"
-	"outbox-relay/relay"
 )
 
 func TestGuardsOfALoss(t *testing.T) {
@@ -24,7 +24,7 @@ func TestGuardsOfALoss(t *testing.T) {
 		"unmarked":  {given{purge, deliveredRow, unmarked}, bare, closes("mark, dismiss")},
 		"missing":   {given{purge, missingRow}, bare, closes("publish 7, dismiss")},
 		"rejected": {
-			given{purge, missingRow, unsent(&relay.Poison{Err: io.EOF})}, bare, outcome{says: "Kafka rejects"},
+			given{purge, missingRow, unsent(&poison.Poison{Err: io.EOF})}, bare, outcome{says: "Kafka rejects"},
 		},
 		"no topic": {
 			given{purge, missingRow, unsent(verify.ErrNoTopic)}, bare, outcome{says: "Kafka rejects"},

@@ -8,8 +8,8 @@ import (
 
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/support/backoff"
-	"outbox-relay/relay"
 )
 
 // This file resolves the halts that are not caused by a poison row. fix can only make the relay skip whatever caused
@@ -165,7 +165,7 @@ func (pr *problemRun) skipHalt(ctx context.Context) error {
 		st := pr.status
 		// The old halt must be gone or replaced by another, and the relay must not report that it is still starting.
 		passed := st.Halt == nil || st.Halt.Position != position
-		if passed && st.Cause != relay.CauseStarting {
+		if passed && st.Cause != status.CauseStarting {
 			return nil
 		}
 	}
@@ -187,9 +187,9 @@ func (pr *problemRun) refreshStatus(ctx context.Context) error {
 // repairNewLoss repairs the possible loss that a skip has opened, if there is one. That loss becomes the problem of
 // this run. It is the first loss that is in pr.status but not in before, the status from before the skip. A new loss
 // that the audit has opened is unrelated to the skip, and is ignored.
-func (pr *problemRun) repairNewLoss(ctx context.Context, before *relay.Status) error {
+func (pr *problemRun) repairNewLoss(ctx context.Context, before *status.Status) error {
 	for _, l := range pr.status.PossibleLosses {
-		known := slices.ContainsFunc(before.PossibleLosses, func(old relay.PossibleLoss) bool { return old.ID == l.ID })
+		known := slices.ContainsFunc(before.PossibleLosses, func(old status.PossibleLoss) bool { return old.ID == l.ID })
 		if !known && l.Reason != loss.Audit && l.Reason != loss.Unaudited {
 			pr.problem = l.Problem()
 			return pr.repairLoss(ctx)

@@ -7,8 +7,8 @@ import (
 
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/readback/verify"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/support/quote"
-	"outbox-relay/relay"
 	"outbox-relay/router"
 )
 
@@ -28,11 +28,11 @@ import (
 // The relay must be active and ready, and must not be taking a snapshot. With an id, fix searches only if the relay
 // lists no such problem. Without an id, fix searches only if no listed problem could explain why rows are pending: a
 // problem that fix can work on, failing marking, or a failing table.
-func (j *Job) shouldFindLeftovers(st *relay.Status, selected []problem.Problem) bool {
+func (j *Job) shouldFindLeftovers(st *status.Status, selected []problem.Problem) bool {
 	explains := func(p problem.Problem) bool {
 		return j.ID != "" || isFixable(p) || p.Code == problem.MarkingFailing || p.Code == problem.TableFailing
 	}
-	return st.Role == relay.RoleActive && st.Ready && st.Snapshot == nil && !slices.ContainsFunc(selected, explains)
+	return st.Role == status.RoleActive && st.Ready && st.Snapshot == nil && !slices.ContainsFunc(selected, explains)
 }
 
 // findLeftoverProblems returns a rows_pending problem for each table that has leftover rows. These are the tables that

@@ -12,8 +12,8 @@ import (
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/readback/verify"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/support/quote"
-	"outbox-relay/relay"
 )
 
 // This file resolves a halt at a poison row. Correcting the row in its table is not enough, because the relay reads the
@@ -37,7 +37,7 @@ const duplicatesWarning = "later rows that already reached other partitions will
 
 // rejectedByKafka reports whether Kafka, and not a rule, has rejected the row of a halt, for example for its size. That
 // is taken to be the case whenever a change to the topic could make the row acceptable.
-func rejectedByKafka(halt *relay.HaltStatus) bool { return problem.TopicCanHelp(halt.PoisonReason) }
+func rejectedByKafka(halt *status.Halt) bool { return problem.TopicCanHelp(halt.PoisonReason) }
 
 // resolvePoisonRow resolves poison_row. It publishes the row if that has become possible, and by default discards
 // nothing. With --give-up it discards the row of the halt, and with --give-up --all also the uncorrected rows that
@@ -155,7 +155,7 @@ func (c *poisonRun) publishHaltByHalt(ctx context.Context) error {
 
 // awaitSkipped waits until the relay has applied the skip of a halt's row, or has halted again. The relay puts the row
 // on the list of skipped rows only when it reads the row again, and fix cannot remove the row from that list earlier.
-func (pr *problemRun) awaitSkipped(ctx context.Context, halt *relay.HaltStatus) error {
+func (pr *problemRun) awaitSkipped(ctx context.Context, halt *status.Halt) error {
 	ofRow := func(s checkpoint.Skip) bool { return s.Position == halt.Position }
 	for deadline := time.Now().Add(earlierRowsTimeout); pr.status.Halt == nil && time.Now().Before(deadline); {
 		c, err := pr.Source.Checkpoint(ctx)
@@ -230,7 +230,7 @@ func (c *poisonRun) whyHalted(why string) string {
 // findCorrectedRow checks whether the row of a halt has been corrected in its table. If so, it returns a comparison of
 // that row with Kafka, which the caller must close. Otherwise it returns nil. sent is set if the corrected row has
 // already been published, for example by a run of fix that was interrupted.
-func (c *poisonRun) findCorrectedRow(ctx context.Context, halt *relay.HaltStatus) (_ Comparison, sent bool, _ error) {
+func (c *poisonRun) findCorrectedRow(ctx context.Context, halt *status.Halt) (_ Comparison, sent bool, _ error) {
 	// Without a GTID, the relay has read the row from its table, so a retry will read the corrected version. Without an
 	// id, the row cannot be looked up.
 	if halt.GTID == "" || halt.ID == "" {
@@ -263,7 +263,7 @@ func (c *poisonRun) findCorrectedRow(ctx context.Context, halt *relay.HaltStatus
 // publishCorrectedRow publishes the corrected version of a halt's row from its table, and makes the relay skip the
 // INSERT. It reports whether the relay has moved past the row, which means nothing if there is an error. It returns
 // false and no error if the row is not corrected, or if that cannot be checked.
-func (c *poisonRun) publishCorrectedRow(ctx context.Context, halt *relay.HaltStatus) (bool, error) {
+func (c *poisonRun) publishCorrectedRow(ctx context.Context, halt *status.Halt) (bool, error) {
 	comparison, sent, err := c.findCorrectedRow(ctx, halt)
 	c.compareErr = err
 	if comparison == nil {
@@ -463,6 +463,6 @@ func (pr *problemRun) awaitBacklog(ctx context.Context) error {
 }
 
 // haltedRowRequest returns a request that compares the table's version of a halt's row with Kafka.
-func haltedRowRequest(halt *relay.HaltStatus) verify.Request {
+func haltedRowRequest(halt *status.Halt) verify.Request {
 	return requestByIDs(loss.Rows{Table: halt.Table, IDs: loss.NewIDs(loss.ID(halt.ID))})
 }

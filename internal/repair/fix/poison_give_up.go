@@ -10,8 +10,8 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/support/backoff"
-	"outbox-relay/relay"
 )
 
 // This file implements "fix ID --give-up" for a halt at a poison row. It makes the relay skip that one row. The relay
@@ -80,7 +80,7 @@ func (c *poisonRun) giveUpRow(ctx context.Context) error {
 // the binlog for poison rows, and stores them with their states in c.count. If that search fails or does not predict
 // this halt, findCorrectedRow looks the row up individually, and returns an open comparison only if the row is
 // corrected. The result is false for a row without a GTID, and for a row that needs the lookup but has no id.
-func (c *poisonRun) isCorrected(ctx context.Context, halt *relay.HaltStatus) (bool, error) {
+func (c *poisonRun) isCorrected(ctx context.Context, halt *status.Halt) (bool, error) {
 	if at := c.indexOfHaltedRow(ctx, halt); at >= 0 {
 		// A row is "lost" if it is still a poison row in its table, or has been deleted.
 		return !c.count.Rows[at].State.IsLost(), nil
@@ -105,7 +105,7 @@ func (c *poisonRun) isCorrected(ctx context.Context, halt *relay.HaltStatus) (bo
 //  3. The list has gained an entry that may be the row, but cannot be identified. The problem stays open.
 //  4. Otherwise the row is not listed, and the loop waits until the relay has moved past the row. If the deadline comes
 //     first, the problem stays open.
-func (pr *problemRun) dismissDiscardedRow(ctx context.Context, before *relay.Status) error {
+func (pr *problemRun) dismissDiscardedRow(ctx context.Context, before *status.Status) error {
 	defer pr.Operator.ShowProgress(waitingForRelay)()
 	halt, id := before.Halt, loss.ID(before.Halt.ID)
 	mayBeListed := func(why string) error {
@@ -167,6 +167,6 @@ func (pr *problemRun) dismissWithRetry(ctx context.Context, id string, deadline 
 	}
 }
 
-func hasProblem(st *relay.Status, id string) bool {
+func hasProblem(st *status.Status, id string) bool {
 	return slices.ContainsFunc(st.Problems, func(p problem.Problem) bool { return p.ID == id })
 }

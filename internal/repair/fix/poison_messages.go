@@ -7,9 +7,10 @@ import (
 	"strings"
 
 	"outbox-relay/internal/permit"
+	"outbox-relay/internal/poison"
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/support/quote"
-	"outbox-relay/relay"
 )
 
 // One faulty deploy can write thousands of poison rows. This file builds what fix prints about them: a summary of the
@@ -154,7 +155,7 @@ func withoutGiveUpAll(steps problem.Steps) problem.Steps {
 
 // suggestBulkSteps prints faster alternatives when fix has to resolve halts one at a time. uncountedHalts is the number
 // of such halts. The alternatives are printed only at the second one, which is the first sign that there may be many.
-func (c *poisonRun) suggestBulkSteps(ctx context.Context, halt *relay.HaltStatus) {
+func (c *poisonRun) suggestBulkSteps(ctx context.Context, halt *status.Halt) {
 	// indexOfHaltedRow counts the poison rows if necessary, and returns -1 if no permit can cover the halt's row.
 	if c.indexOfHaltedRow(ctx, halt) >= 0 {
 		return
@@ -172,7 +173,7 @@ func (c *poisonRun) suggestBulkSteps(ctx context.Context, halt *relay.HaltStatus
 }
 
 // bulkSteps returns the changes that resolve a halt and all similar halts without a permit.
-func (c *poisonRun) bulkSteps(halt *relay.HaltStatus) (steps problem.Steps) {
+func (c *poisonRun) bulkSteps(halt *status.Halt) (steps problem.Steps) {
 	// A halt has no GTID if the relay has read the row from its table. A retry then sees any correction or deletion.
 	if halt.GTID == "" {
 		steps = append(steps, problem.Do("to resolve all of these halts at once, correct or delete the bad rows, "+
@@ -188,11 +189,11 @@ func (c *poisonRun) bulkSteps(halt *relay.HaltStatus) (steps problem.Steps) {
 // raiseLimitStep returns the step that raises the size limit of a halt's topic enough for the largest record that the
 // count has seen for that topic. large reports whether there is such a step. It is false if there is no count, or if
 // the halt was not caused by the size of the inserted row.
-func (c *poisonRun) raiseLimitStep(halt *relay.HaltStatus) (_ problem.Step, large bool) {
-	if halt.PoisonReason != string(permit.TooLarge) || c.count == nil {
+func (c *poisonRun) raiseLimitStep(halt *status.Halt) (_ problem.Step, large bool) {
+	if halt.PoisonReason != string(poison.TooLarge) || c.count == nil {
 		return problem.Step{}, false
 	}
-	if at := c.count.Rows.Index(halt.Position); at >= 0 && c.count.Rows[at].Reason != permit.TooLarge {
+	if at := c.count.Rows.Index(halt.Position); at >= 0 && c.count.Rows[at].Reason != poison.TooLarge {
 		return problem.Step{}, false // the inserted row fits, and only the corrected version is too large
 	}
 

@@ -8,10 +8,11 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/permit"
+	"outbox-relay/internal/poison"
 	"outbox-relay/internal/problem/rowlist"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
-	"outbox-relay/relay"
+	"outbox-relay/internal/status"
 )
 
 // One faulty deploy can write thousands of poison rows, and each of them would halt the relay. This file resolves all
@@ -54,7 +55,7 @@ type permitState struct {
 // It returns -1 if no permit can resolve the halt. That is the case if Kafka has rejected the row for a reason other
 // than its size, which a count cannot predict, or if the relay has read the row from its table, where a retry will read
 // it again. It is also the case after the count has failed, or after too many unused permits.
-func (c *poisonRun) indexOfHaltedRow(ctx context.Context, halt *relay.HaltStatus) int {
+func (c *poisonRun) indexOfHaltedRow(ctx context.Context, halt *status.Halt) int {
 	id, err := gtid.Parse(halt.GTID)
 	if err != nil || c.countErr != nil || c.unusedPermits == maxUnusedPermits {
 		return -1
@@ -79,7 +80,7 @@ func (c *poisonRun) indexOfHaltedRow(ctx context.Context, halt *relay.HaltStatus
 // publishWithPermit sends the relay a permit that starts at the row of its halt, and reports whether it has done so. It
 // waits until the relay has moved past the permit's rows or has halted again. Without --all, the permit ends before the
 // first row that is not corrected.
-func (c *poisonRun) publishWithPermit(ctx context.Context, halt *relay.HaltStatus) (bool, error) {
+func (c *poisonRun) publishWithPermit(ctx context.Context, halt *status.Halt) (bool, error) {
 	// Plan. at is the index of the halt's row, and first is that of the first waiting row.
 	at := c.indexOfHaltedRow(ctx, halt)
 	if at < 0 {
@@ -126,12 +127,12 @@ func (c *poisonRun) publishWithPermit(ctx context.Context, halt *relay.HaltStatu
 // firstOversizedRow applies to a halt at a row that is too large. It returns the first waiting row, up to the halt's
 // row, that is uncorrected or deleted and therefore prevents a permit. It returns nil if there is no such row, or if
 // the halt has another cause. It also returns nil after a permit was sent, because that clears the count.
-func (c *poisonRun) firstOversizedRow(halt *relay.HaltStatus) *permit.Row {
+func (c *poisonRun) firstOversizedRow(halt *status.Halt) *permit.Row {
 	if c.count == nil {
 		return nil
 	}
 	at := c.count.Rows.Index(halt.Position)
-	if at < 0 || c.count.Rows[at].Reason != permit.TooLarge {
+	if at < 0 || c.count.Rows[at].Reason != poison.TooLarge {
 		return nil
 	}
 
@@ -172,11 +173,11 @@ func (c *poisonRun) checkCorrectedInKafka(ctx context.Context, at int) error {
 // corrected rows, and records which rows were published and which were discarded. from is the halt at which the permit
 // was sent. rows must be a contiguous part of c.count.Rows, and must not be empty. A nil result does not mean that all
 // rows were handled, because a new halt is not an error.
-func (c *poisonRun) verifyPermit(ctx context.Context, from *relay.HaltStatus, rows permit.Rows) error {
+func (c *poisonRun) verifyPermit(ctx context.Context, from *status.Halt, rows permit.Rows) error {
 	// Wait until the relay has published the transaction of the permit's last row, or has halted again. After a new halt,
 	// also wait for the records that are still in flight. stopped is the error of a wait that failed or timed out. It is
 	// returned only later, because the relay may have handled some of the rows, and those must still be recorded.
-	stopped := c.awaitRow(ctx, &relay.HaltStatus{GTID: rows[len(rows)-1].GTID})
+	stopped := c.awaitRow(ctx, &status.Halt{GTID: rows[len(rows)-1].GTID})
 	if stopped == nil {
 		stopped = c.awaitEarlierRows(ctx)
 	}
@@ -235,13 +236,13 @@ func (c *poisonRun) verifyPermit(ctx context.Context, from *relay.HaltStatus, ro
 // permitWasUnused reports whether the relay has halted again without using the permit for rows. The relay is then
 // either at the same halt as before (from), or at any of the permit's oversized rows, because Kafka may reject those in
 // any order.
-func (c *poisonRun) permitWasUnused(from *relay.HaltStatus, rows permit.Rows) bool {
+func (c *poisonRun) permitWasUnused(from *status.Halt, rows permit.Rows) bool {
 	halt := c.status.Halt
 	if halt == nil {
 		return false
 	}
 	at := rows.Index(halt.Position)
-	refused := at >= 0 && rows[at].Reason == permit.TooLarge
+	refused := at >= 0 && rows[at].Reason == poison.TooLarge
 	return refused || halt.Position == from.Position
 }
 

@@ -12,9 +12,10 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/config"
 	"outbox-relay/internal/permit"
+	"outbox-relay/internal/poison"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/readback/verify"
-	"outbox-relay/relay"
+	"outbox-relay/internal/status"
 )
 
 const countedServer = "3e11fa47-71ca-11e1-9e33-c80aa9429562"
@@ -151,11 +152,11 @@ func TestManyBadRows(t *testing.T) {
 
 func TestASlowRetryIsNotTakenForAnOutage(t *testing.T) {
 	for name, c := range map[string]struct {
-		status relay.Status
+		status status.Status
 		reason string
 		waits  bool
 	}{
-		"the session starts":         {status: relay.Status{Cause: relay.CauseStarting}, waits: true},
+		"the session starts":         {status: status.Status{Cause: status.CauseStarting}, waits: true},
 		"the relay is about to halt": {reason: "poison", waits: true},
 		"the topic is missing":       {reason: "missing"},
 	} {
@@ -171,7 +172,7 @@ func TestASlowRetryIsNotTakenForAnOutage(t *testing.T) {
 func oversized(letters string) *world {
 	w := deployed(letters)
 	for i := range w.counted {
-		w.counted[i].Reason, w.halts[i].PoisonReason = permit.TooLarge, "too_large"
+		w.counted[i].Reason, w.halts[i].PoisonReason = poison.TooLarge, "too_large"
 	}
 	return w
 }

@@ -7,8 +7,8 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/readback/verify"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/support/backoff"
-	"outbox-relay/relay"
 )
 
 // A poison row can become publishable without being changed, for example after its topic's size limit was raised. This
@@ -17,7 +17,7 @@ import (
 
 // confirmAndRetry asks the operator to confirm, and then makes the relay retry the row of its halt. It returns nil if
 // the relay is no longer halted at that row. Otherwise the problem stays open.
-func (c *poisonRun) confirmAndRetry(ctx context.Context, halt *relay.HaltStatus) error {
+func (c *poisonRun) confirmAndRetry(ctx context.Context, halt *status.Halt) error {
 	plan := "retry the row with the rules that the relay is currently using" + c.stallDuplicatesWarning()
 	if rejectedByKafka(halt) {
 		plan += "; " + duplicatesWarning
@@ -38,7 +38,7 @@ func (c *poisonRun) confirmAndRetry(ctx context.Context, halt *relay.HaltStatus)
 //
 // A rule can reject a row while earlier rows are still in flight. If Kafka then rejects one of those rows, the relay
 // moves its halt to that row. So retryHalt waits for the earlier rows too, before it compares the positions.
-func (pr *problemRun) retryHalt(ctx context.Context, halt *relay.HaltStatus) (advanced bool, _ error) {
+func (pr *problemRun) retryHalt(ctx context.Context, halt *status.Halt) (advanced bool, _ error) {
 	if err := pr.Relay.Retry(halt.Position); err != nil {
 		return false, err
 	}
@@ -53,7 +53,7 @@ func (pr *problemRun) retryHalt(ctx context.Context, halt *relay.HaltStatus) (ad
 // awaitRow waits until the relay has published the row of a halt, or has halted again, and returns nil in both cases.
 // If another problem blocks publishing for too long, it returns an error that keeps the problem open. To wait for an
 // arbitrary transaction, callers pass a HaltStatus that has only a GTID.
-func (pr *problemRun) awaitRow(ctx context.Context, halt *relay.HaltStatus) error {
+func (pr *problemRun) awaitRow(ctx context.Context, halt *status.Halt) error {
 	defer pr.Operator.ShowProgress(waitingForRelay)()
 	row := &retriedRow{problemRun: pr, halt: halt}
 	// unblocked is when the relay was last seen without a problem that stops some or all publishing (Problem.Blocks).
@@ -84,7 +84,7 @@ func (pr *problemRun) awaitRow(ctx context.Context, halt *relay.HaltStatus) erro
 //   - The relay is catching up on the topics that are not stalled.
 func (pr *problemRun) blockedTimeout(p problem.Problem) time.Duration {
 	halting := p.Code == problem.TopicStalled && p.Reason == "poison"
-	if halting || pr.status.Cause == relay.CauseStarting || pr.otherTopicsAreBusy() {
+	if halting || pr.status.Cause == status.CauseStarting || pr.otherTopicsAreBusy() {
 		return max(earlierRowsTimeout, pr.checkpointDelay())
 	}
 	return pr.checkpointDelay()
@@ -94,7 +94,7 @@ func (pr *problemRun) blockedTimeout(p problem.Problem) time.Duration {
 type retriedRow struct {
 	*problemRun
 
-	halt    *relay.HaltStatus
+	halt    *status.Halt
 	lookups int // how often the row was found to be still in flight; determines the next pause
 }
 

@@ -11,7 +11,7 @@ import (
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
-	"outbox-relay/relay"
+	"outbox-relay/internal/status"
 	"outbox-relay/router"
 )
 
@@ -22,7 +22,7 @@ import (
 
 // Relay controls the running relay of one source.
 type Relay interface {
-	Status() (*relay.Status, error)
+	Status() (*status.Status, error)
 	// Skip makes the halted relay discard the row or the transactions at position, and continue. Like Retry, it returns
 	// once the relay has stored the instruction.
 	Skip(position string) error

@@ -8,9 +8,8 @@ import (
 
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/readback/outboxread"
-	"outbox-relay/internal/report"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/status/stored"
-	"outbox-relay/relay"
 )
 
 // This file has what is common to the work on every problem: calling the resolver for the problem's code, asking the
@@ -24,7 +23,7 @@ import (
 type problemRun struct {
 	*Job
 
-	status   *relay.Status // the status that was fetched last; see refreshStatus
+	status   *status.Status // the status that was fetched last; see refreshStatus
 	problem  problem.Problem
 	result   Result
 	followUp *followUp // nil if the work has revealed no other problem
@@ -33,7 +32,7 @@ type problemRun struct {
 	cleanupRows *outboxread.IDSelection // the rows that cleanUp may delete once they are due; nil means all
 
 	discarded int64               // the number of rows that are known to have been discarded
-	endRepair func(report.Repair) // reports the result to the relay's log; nil until a plan is confirmed
+	endRepair func(status.Repair) // reports the result to the relay's log; nil until a plan is confirmed
 }
 
 // followUp is a problem that has appeared during the work on another problem, such as a halt at the next row. execute
@@ -120,7 +119,7 @@ func (pr *problemRun) execute(ctx context.Context) error {
 	err = pr.reportResult(err)
 	if pr.endRepair != nil {
 		// Uncounted means that the operator has accepted a loss, but that the number of lost rows is unknown.
-		pr.endRepair(report.Repair{
+		pr.endRepair(status.Repair{
 			Resolved: pr.result.Closed, Published: pr.result.Published,
 			Discarded: pr.discarded, Uncounted: pr.result.GaveUp && pr.discarded == 0,
 		})
@@ -187,7 +186,7 @@ func (pr *problemRun) runResolver(ctx context.Context) error {
 func (pr *problemRun) wasClosedMeanwhile(ctx context.Context) bool {
 	c, err := pr.Source.Checkpoint(ctx)
 	// A standby does not list all stored problems, so only the list of an active relay counts.
-	return err == nil && pr.status.Role == relay.RoleActive && !stored.Has(c, pr.problem.ID)
+	return err == nil && pr.status.Role == status.RoleActive && !stored.Has(c, pr.problem.ID)
 }
 
 // reportResult completes pr.result from the resolver's error, and shows the outcome. It returns err, unless err is an

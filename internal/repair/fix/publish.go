@@ -8,11 +8,11 @@ import (
 	"slices"
 	"time"
 
+	"outbox-relay/internal/poison"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/readback/verify"
 	"outbox-relay/internal/support/quote"
-	"outbox-relay/relay"
 )
 
 // This file publishes the rows of a problem that are missing from Kafka. Its main function is publishAndVerify, which
@@ -255,7 +255,7 @@ func (pr *problemRun) publishRows(ctx context.Context, r Comparison) (published 
 	defer pr.Operator.ShowProgress("")()
 	published, err = r.Repair(ctx)
 	pr.result.Marked += r.Totals().Marked
-	if errors.As(err, new(*relay.Poison)) || errors.Is(err, verify.ErrNoTopic) {
+	if errors.As(err, new(*poison.Poison)) || errors.Is(err, verify.ErrNoTopic) {
 		return published, err, nil
 	}
 	return published, nil, err

@@ -11,7 +11,7 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/readback/verify"
-	"outbox-relay/relay"
+	"outbox-relay/internal/status"
 )
 
 // slowBroker is a world in which the relay takes some time to pass a skipped row, and comparisons time out.
@@ -22,7 +22,7 @@ type slowBroker struct {
 	publishes bool // the row has become publishable
 }
 
-func (s *slowBroker) Status() (*relay.Status, error) {
+func (s *slowBroker) Status() (*status.Status, error) {
 	st, err := s.world.Status()
 	st.CaughtUp = time.Now().After(s.passes)
 	return st, err

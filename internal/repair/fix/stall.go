@@ -13,8 +13,8 @@ import (
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/rowlist"
 	"outbox-relay/internal/readback/outboxread"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/support/quote"
-	"outbox-relay/relay"
 )
 
 // A row that names a wrong topic, such as "oder" for "order", stalls that topic. Correcting the row in its table does
@@ -160,7 +160,7 @@ func (pr *problemRun) giveUpPolledStall(ctx context.Context) error {
 // canSkipTopic reports whether the relay offers to skip the problem's topic. The relay does not offer that during a
 // Kafka outage, or while its spool has the only copy of the waiting rows.
 func (pr *problemRun) canSkipTopic() bool {
-	return pr.status.Stall != nil && slices.ContainsFunc(pr.status.Stall.Topics, func(t relay.StalledTopic) bool {
+	return pr.status.Stall != nil && slices.ContainsFunc(pr.status.Stall.Topics, func(t status.StalledTopic) bool {
 		return t.Topic == pr.problem.Topic && t.SkipCommand != ""
 	})
 }

@@ -6,7 +6,7 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/config"
 	"outbox-relay/internal/permit"
-	"outbox-relay/relay"
+	"outbox-relay/internal/status"
 )
 
 // One faulty deploy can cause a stall and a halt at the same time. This file has the helpers with which the resolvers
@@ -120,7 +120,7 @@ func (pr *problemRun) rowsWithDeferredCleanup(ctx context.Context) permit.Rows {
 // must not be empty.
 func (pr *problemRun) markDeferred(ctx context.Context, rows permit.Rows) error {
 	// Given only a GTID, awaitRow waits until the checkpoint includes that transaction.
-	if err := pr.awaitRow(ctx, &relay.HaltStatus{GTID: rows[len(rows)-1].GTID}); err != nil {
+	if err := pr.awaitRow(ctx, &status.Halt{GTID: rows[len(rows)-1].GTID}); err != nil {
 		return err
 	}
 	_, err := pr.compareCorrectedRows(ctx, rows, compareAndMark)

@@ -7,11 +7,11 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
 	"outbox-relay/internal/problem"
-	"outbox-relay/relay"
+	"outbox-relay/internal/status"
 )
 
-func stallOfTwoRows() *relay.StallStatus {
-	return &relay.StallStatus{Topics: []relay.StalledTopic{{Topic: "oders", Rows: 2, SkipCommand: "skip"}}}
+func stallOfTwoRows() *status.Stall {
+	return &status.Stall{Topics: []status.StalledTopic{{Topic: "oders", Rows: 2, SkipCommand: "skip"}}}
 }
 
 func TestAHaltAndAStallDoNotWaitForEachOther(t *testing.T) {
@@ -46,7 +46,7 @@ func TestARetryMayReadItsBacklogDuringAStall(t *testing.T) {
 		"it is done":      {flows: true, caughtUp: true, inFlight: 2},
 		"all topics wait": {inFlight: 3},
 	} {
-		st := relay.Status{CaughtUp: c.caughtUp, Stall: stallOfTwoRows()}
+		st := status.Status{CaughtUp: c.caughtUp, Stall: stallOfTwoRows()}
 		st.Stall.OthersFlow, st.Sink.InFlightRecords = c.flows, c.inFlight
 
 		in := problemRun{Job: &Job{Config: new(config.Config)}, status: &st}

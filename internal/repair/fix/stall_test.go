@@ -9,7 +9,7 @@ import (
 	"outbox-relay/internal/permit"
 	"outbox-relay/internal/problem/rowlist"
 	"outbox-relay/internal/readback/verify"
-	"outbox-relay/relay"
+	"outbox-relay/internal/status"
 )
 
 // stalled returns a stall with a row for each letter of deployed. A skip lists two ids.
@@ -17,7 +17,7 @@ func stalled(letters string) func(*trial) {
 	return func(w *trial) {
 		w.world = deployed(letters)
 		w.halts = nil
-		w.stall = &relay.StallStatus{Topics: []relay.StalledTopic{{Topic: "oders", SkipCommand: "skip"}}}
+		w.stall = &status.Stall{Topics: []status.StalledTopic{{Topic: "oders", SkipCommand: "skip"}}}
 		for _, r := range w.counted {
 			w.waiting = append(w.waiting, r.ID)
 		}

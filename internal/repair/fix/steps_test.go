@@ -11,7 +11,7 @@ import (
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/readback/verify"
-	"outbox-relay/relay"
+	"outbox-relay/internal/status"
 )
 
 // advising is a world whose problems have the fix command among their steps, as those of a relay do.
@@ -21,7 +21,7 @@ type advising struct {
 	results []Result
 }
 
-func (a *advising) Status() (*relay.Status, error) {
+func (a *advising) Status() (*status.Status, error) {
 	st, err := a.world.Status()
 	for i, p := range st.Problems {
 		st.Problems[i] = p.WithFix(strings.Clone).WithAnswer(strings.Clone)
@@ -196,7 +196,7 @@ func TestADeletedRowHasNoStepThatCorrectsIt(t *testing.T) {
 			Steps: problem.Steps{problem.Do("change the rule"), problem.Run(problem.GiveUp, "run", "outbox-relay skip")},
 		}.WithFix(strings.Clone)
 		run := newPoisonRun(&problemRun{Job: &Job{ID: p.ID, Source: w}, problem: p})
-		run.status = &relay.Status{Halt: &halt.HaltStatus, Problems: []problem.Problem{p}}
+		run.status = &status.Status{Halt: &halt.Halt, Problems: []problem.Problem{p}}
 		run.count = &permit.Count{Rows: w.counted}
 
 		got := run.nextSteps(&openError{steps: run.haltSteps()}).Line()

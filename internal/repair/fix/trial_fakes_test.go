@@ -11,7 +11,7 @@ import (
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
-	"outbox-relay/relay"
+	"outbox-relay/internal/status"
 	"outbox-relay/router"
 )
 
@@ -62,7 +62,7 @@ func (w *trial) do(method string, work func() error) error {
 	return err
 }
 
-func (w *trial) Status() (*relay.Status, error) { return attempt(w, "Status", w.world.Status) }
+func (w *trial) Status() (*status.Status, error) { return attempt(w, "Status", w.world.Status) }
 
 func (w *trial) Confirm(context.Context) (bool, error) { return !w.declines, w.enter("Agrees") }
 

@@ -10,6 +10,7 @@ import (
 	"outbox-relay/internal/kafka/recordsize"
 	"outbox-relay/internal/kafka/republish"
 	"outbox-relay/internal/permit"
+	"outbox-relay/internal/poison"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/router"
@@ -53,7 +54,7 @@ type counter struct {
 
 	// count is the result. count.Limits has only the limits that a record has exceeded, whereas limits is a cache of all.
 	count        *permit.Count
-	newestByName map[permit.Name]permit.Insert // the counted rows whose keys no later INSERT has reused
+	newestByName map[poison.Name]permit.Insert // the counted rows whose keys no later INSERT has reused
 	limits       map[string]recordsize.Limit   // the size limits that were read so far, by topic
 	meter        recordsize.Meter              // measures a record as the publisher would encode it
 	rec          router.Record                 // reused for each row
@@ -64,7 +65,7 @@ func (c *counter) run(
 	ctx context.Context, reasonOf func(context.Context, *outboxread.Row) (router.Reason, error),
 ) (*permit.Count, error) {
 	c.count = &permit.Count{LargestRecord: map[string]int{}, Limits: map[string]recordsize.Limit{}}
-	c.newestByName, c.limits = map[permit.Name]permit.Insert{}, map[string]recordsize.Limit{}
+	c.newestByName, c.limits = map[poison.Name]permit.Insert{}, map[string]recordsize.Limit{}
 
 	// The empty Selection selects all rows. An error discards the whole count, so it does not matter that addInsert runs
 	// before the error is returned.
@@ -91,10 +92,10 @@ func (c *counter) haltReason(ctx context.Context, row *outboxread.Row) (router.R
 	// Otherwise err is nil if the rules ignore the row, a *router.Poison if they reject it, and any other error if the
 	// record could not be built.
 	routed, err := c.Rules.Record(ctx, row, &c.rec)
-	poison, rejected := errors.AsType[*router.Poison](err)
+	bad, rejected := errors.AsType[*router.Poison](err)
 	switch {
-	case rejected && c.haltsOnPoison(poison.Rule):
-		return poison.Reason, nil
+	case rejected && c.haltsOnPoison(bad.Rule):
+		return bad.Reason, nil
 	case rejected: // the rule's poison policy handles the row without a halt
 		return "", nil
 	case !routed, row.HandledDuringStall(c.from, c.rec.Topic):
@@ -109,7 +110,7 @@ func (c *counter) haltReason(ctx context.Context, row *outboxread.Row) (router.R
 	if !c.haltsOnPoison(int(c.rec.Rule)) || !c.isTooLarge(ctx, &c.rec) {
 		return "", nil
 	}
-	return permit.TooLarge, nil
+	return poison.TooLarge, nil
 }
 
 // stallReason returns permit.Stalled if an INSERT is waiting for the stalled topic, and otherwise "". It does not

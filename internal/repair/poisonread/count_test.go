@@ -17,6 +17,7 @@ import (
 	"outbox-relay/internal/kafka/recordsize"
 	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/permit"
+	"outbox-relay/internal/poison"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/router"
@@ -198,17 +199,17 @@ func TestOnlyARowThatIsCorrectedAndRoutedGetsARecord(t *testing.T) {
 
 // A row that a lookup misses would stay gone, and could be discarded.
 func TestASurveyFindsRowsInEveryBatchAndTableByTheirOwnKey(t *testing.T) {
-	named := func(name permit.Name) permit.Row {
+	named := func(name poison.Name) permit.Row {
 		return permit.Row{Name: name, State: permit.Gone}
 	}
-	rows := slices.Repeat(permit.Rows{named(permit.Name{Table: "app.a", ID: "9"})}, permit.BatchRows+1)
-	rows = append(rows, named(permit.Name{Table: "app.o", Key: loss.ID("id", "k"), ID: loss.ID("1", "k")}))
+	rows := slices.Repeat(permit.Rows{named(poison.Name{Table: "app.a", ID: "9"})}, permit.BatchRows+1)
+	rows = append(rows, named(poison.Name{Table: "app.o", Key: loss.ID("id", "k"), ID: loss.ID("1", "k")}))
 	r := readerOf(t, &server{table: "1=k"})
 
 	if err := r.ClassifyByRouting(t.Context(), rows); err != nil || rows[len(rows)-1].State != permit.Corrected {
 		t.Errorf("the last row is %s, and the error is %v", rows[len(rows)-1].State, err)
 	}
-	if err := r.ClassifyByRouting(t.Context(), permit.Rows{named(permit.Name{Table: "`", ID: "1"})}); err == nil {
+	if err := r.ClassifyByRouting(t.Context(), permit.Rows{named(poison.Name{Table: "`", ID: "1"})}); err == nil {
 		t.Error("an invalid table name is accepted")
 	}
 }

@@ -23,6 +23,7 @@ import (
 	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/permit"
+	"outbox-relay/internal/poison"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
@@ -107,7 +108,7 @@ func (r Reader) correctedRecord(
 func (r Reader) forEachTableVersion(
 	ctx context.Context, rows permit.Rows, visit func(int, *outboxread.Row) error,
 ) error {
-	indexes := map[permit.Name][]int{}
+	indexes := map[poison.Name][]int{}
 	for i := range rows {
 		indexes[rows[i].Name] = append(indexes[rows[i].Name], i)
 	}
@@ -115,7 +116,7 @@ func (r Reader) forEachTableVersion(
 	scan := outboxread.Scan{ConnCache: new(outboxread.ConnCache)}
 	defer scan.ConnCache.Close()
 
-	seen := map[permit.Name]bool{}
+	seen := map[poison.Name]bool{}
 	for _, named := range rows.ByTable() {
 		table, err := r.findTable(named.Table)
 		if err != nil {
@@ -166,16 +167,16 @@ func (r Reader) findTable(text string) (*outboxread.Table, error) {
 
 // nameByKey returns the Name of a row that was read from a table. It uses the key columns in named, which are those
 // that identified the row in its INSERT, so that the two names can be compared. A nil Key stands for the column id.
-func nameByKey(named loss.Rows, row *outboxread.Row) permit.Name {
+func nameByKey(named loss.Rows, row *outboxread.Row) poison.Name {
 	if named.Key == nil {
-		return permit.Name{Table: named.Table, ID: loss.ID(string(row.ID))}
+		return poison.Name{Table: named.Table, ID: loss.ID(string(row.ID))}
 	}
 
 	var values []string
 	for _, column := range named.Key {
 		values = append(values, string(row.AppendText(nil, row.Column(column))))
 	}
-	return permit.Name{Table: named.Table, Key: loss.ID(named.Key...), ID: loss.ID(values...)}
+	return poison.Name{Table: named.Table, Key: loss.ID(named.Key...), ID: loss.ID(values...)}
 }
 
 // checksumOf returns a checksum of a row's values. It uses no random seed, because the relay compares its result with

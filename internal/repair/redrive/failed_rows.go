@@ -15,8 +15,9 @@ import (
 	"outbox-relay/internal/cleanup/afterpublish"
 	"outbox-relay/internal/deadletter"
 	"outbox-relay/internal/kafka/publisher"
+	"outbox-relay/internal/poison"
+	"outbox-relay/internal/sink"
 	"outbox-relay/internal/support/backoff"
-	"outbox-relay/relay"
 	"outbox-relay/router"
 )
 
@@ -40,7 +41,7 @@ type Outbox struct {
 	// Earlier are the rules that the relay has run with before, newest first. A dead letter keeps the record that the
 	// rules of its time built, for example without the headers that an upgrade has added since.
 	Earlier []router.Options
-	Encoder relay.Encoder // encodes a value with its schema; may be nil
+	Encoder sink.Encoder // encodes a value with its schema; may be nil
 	// MarkDelay is how long the relay may take to mark the row of a dead letter as failed.
 	MarkDelay time.Duration
 }
@@ -164,9 +165,9 @@ func (q *Queue) readDeadLetters(ctx context.Context) (deadLetterIndex, error) {
 		l.redrivenByOffset, l.alreadyMatched = e.State == deadletter.Redriven, alreadyMatched
 		l.published, l.publishedNow = acked != deadletter.NotAcked, acked == deadletter.AckedNow
 
-		// relay.Redrive publishes nothing. It restores the original record, and fails if the dead letter is incomplete.
+		// poison.Redrive publishes nothing. It restores the original record, and fails if the dead letter is incomplete.
 		// l.headers then stays empty, so the dead letter lacks every header that a row requires.
-		if rec, err := relay.Redrive(message.Record); err == nil {
+		if rec, err := poison.Redrive(message.Record); err == nil {
 			l.headers, l.headerNames = hashHeaders(rec), headerNames(rec)
 		}
 

@@ -9,7 +9,7 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/internal/cleanup/afterpublish"
 	"outbox-relay/internal/deadletter"
-	"outbox-relay/relay"
+	"outbox-relay/internal/sink"
 	"outbox-relay/router"
 )
 
@@ -26,7 +26,7 @@ func TestWhichDeadLettersAFailedRowCanHave(t *testing.T) {
 	for name, c := range map[string]struct {
 		rule       router.Rule
 		row        afterpublish.FailedRow
-		encoder    relay.Encoder
+		encoder    sink.Encoder
 		identities []string
 		fails      bool
 	}{

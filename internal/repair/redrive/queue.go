@@ -10,7 +10,7 @@ import (
 
 	"outbox-relay/internal/deadletter"
 	"outbox-relay/internal/kafka/publisher"
-	"outbox-relay/relay"
+	"outbox-relay/internal/sink"
 )
 
 // stopTimeout limits the wait for outstanding acknowledgements after an error or a signal.
@@ -22,7 +22,7 @@ type Options struct {
 
 	Kafka publisher.Options
 	// Encoder encodes the values that did not fit their schema when the relay first tried to publish them. It may be nil.
-	Encoder relay.Encoder
+	Encoder sink.Encoder
 }
 
 // Queue is a [deadletter.Queue] together with its connections to Kafka.

@@ -10,8 +10,9 @@ import (
 
 	"outbox-relay/internal/deadletter"
 	"outbox-relay/internal/kafka/publisher"
+	"outbox-relay/internal/poison"
 	"outbox-relay/internal/problem"
-	"outbox-relay/relay"
+	"outbox-relay/internal/sink"
 	"outbox-relay/relay/kafkasink"
 	"outbox-relay/router"
 )
@@ -116,7 +117,7 @@ func (s *kafkaSender) Send(ctx context.Context, records ...*router.Record) (acke
 func (s *kafkaSender) publish(ctx context.Context) error {
 	for i, rec := range s.records {
 		err := s.sink.Publish(ctx, rec, s.firstSequence+uint64(i))
-		if poison, refused := errors.AsType[*relay.Poison](err); refused {
+		if poison, refused := errors.AsType[*poison.Poison](err); refused {
 			s.handleRefusal(poison, rec)
 			break
 		}
@@ -158,8 +159,8 @@ func (s *kafkaSender) connect(ctx context.Context) error {
 		return nil
 	}
 	// The sink calls Judge to ask what to do with a refused record, and Poisoned once it has halted a partition.
-	sink, err := kafkasink.New(s.options.Kafka, relay.SinkHooks{
-		Acked: s.recordAcks, Judge: s.handleRefusal, Poisoned: func(poison *relay.Poison) { s.abortSend(refusalOf(poison)) },
+	sink, err := kafkasink.New(s.options.Kafka, sink.Hooks{
+		Acked: s.recordAcks, Judge: s.handleRefusal, Poisoned: func(poison *poison.Poison) { s.abortSend(refusalOf(poison)) },
 	})
 	if err != nil {
 		return err
@@ -201,7 +202,7 @@ func (s *kafkaSender) recordAcks(numbers []uint64) {
 
 // handleRefusal records that a record was refused. If the record was sent alone, it tells the sink to drop the record,
 // so that the sink stays usable. Otherwise the sink halts the record's partition, which aborts the Send.
-func (s *kafkaSender) handleRefusal(poison *relay.Poison, _ *router.Record) (_ *router.Record, drop bool) {
+func (s *kafkaSender) handleRefusal(poison *poison.Poison, _ *router.Record) (_ *router.Record, drop bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.refusal = refusalOf(poison)
@@ -216,7 +217,7 @@ func (s *kafkaSender) abortSend(cause error) {
 
 // refusalOf converts the sink's error for a poison record to a deadletter.RefusedError. It prefers the publisher's own
 // error, if there is one.
-func refusalOf(poison *relay.Poison) error {
+func refusalOf(poison *poison.Poison) error {
 	if cause, ok := errors.AsType[*publisher.PoisonError](poison); ok {
 		return &deadletter.RefusedError{Err: cause}
 	}

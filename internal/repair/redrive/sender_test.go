@@ -7,7 +7,8 @@ import (
 	"testing"
 
 	"outbox-relay/internal/deadletter"
-	"outbox-relay/relay"
+	"outbox-relay/internal/poison"
+	"outbox-relay/internal/sink"
 	"outbox-relay/router"
 )
 
@@ -21,7 +22,7 @@ func TestWhichRecordsAreRefusedBeforeTheyAreSent(t *testing.T) {
 	for name, c := range map[string]struct {
 		topics         []string
 		subject        string
-		encoder        relay.Encoder
+		encoder        sink.Encoder
 		dryRun         bool
 		fails, refused bool
 	}{
@@ -53,7 +54,7 @@ func TestADroppedRecordDoesNotCountAsPublished(t *testing.T) {
 	} {
 		s := &kafkaSender{records: make([]*router.Record, c.records)}
 		if c.refused {
-			s.handleRefusal(&relay.Poison{Err: io.EOF}, nil)
+			s.handleRefusal(&poison.Poison{Err: io.EOF}, nil)
 		}
 
 		s.recordAcks([]uint64{0})

@@ -10,7 +10,7 @@ import (
 	"outbox-relay/internal/kafka/kafkaread"
 	"outbox-relay/internal/kafka/recordsize"
 	"outbox-relay/internal/readback/outboxread"
-	"outbox-relay/relay"
+	"outbox-relay/internal/sink"
 	"outbox-relay/router"
 )
 
@@ -160,11 +160,11 @@ func errNoTopic(name string) error {
 // table has the current time, so that pause would occur for every row that does not fit. AsOfEncoder avoids the pauses
 // by limiting the timestamp to At while the record is encoded.
 type AsOfEncoder struct {
-	Encoder relay.Encoder
+	Encoder sink.Encoder
 	At      time.Time
 }
 
-// Encode implements relay.Encoder.
+// Encode implements sink.Encoder.
 func (e AsOfEncoder) Encode(ctx context.Context, rec *router.Record) error {
 	original := rec.TimestampMillis
 	rec.TimestampMillis = min(original, e.At.UnixMilli())

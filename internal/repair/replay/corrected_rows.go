@@ -6,6 +6,7 @@ import (
 	"errors"
 
 	"outbox-relay/internal/permit"
+	"outbox-relay/internal/poison"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/repair/poisonread"
@@ -37,7 +38,7 @@ func positionOf(row *outboxread.Row) permit.RowPosition {
 
 // currentName returns the table and primary key of a binlog row. If the table has been renamed since the INSERT, the
 // result has the table's current name.
-func (c *correctedRows) currentName(row *outboxread.Row) permit.Name {
+func (c *correctedRows) currentName(row *outboxread.Row) poison.Name {
 	name := permit.NameOf(&row.Row)
 	name.Table = router.TableName(c.reader.Rules.TableOf(row)).String()
 	return name
@@ -87,7 +88,7 @@ func (c *correctedRows) detectReusedKeys(ctx context.Context, selected outboxrea
 	source.OnUnreadable = func(l loss.Loss) { unreadErr = errors.New("their ids may have been used again: " + l.Detail) }
 	defer func() { source.OnUnreadable = nil }()
 
-	indexByName := map[permit.Name]int{}
+	indexByName := map[poison.Name]int{}
 	toTheEnd := outboxread.Selection{Since: selected.Since, Table: selected.Table}
 	err := source.ReadBinlog(ctx, toTheEnd, func(row *outboxread.Row) error {
 		// indexByName has the keys of the collected INSERTs that this read has already seen. It is checked before the current

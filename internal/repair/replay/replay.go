@@ -26,10 +26,10 @@ import (
 	"outbox-relay/internal/kafka/recordsize"
 	"outbox-relay/internal/kafka/republish"
 	"outbox-relay/internal/permit"
+	"outbox-relay/internal/poison"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/repair/poisonread"
-	"outbox-relay/relay"
 	"outbox-relay/router"
 )
 
@@ -215,7 +215,7 @@ func (r *Replayer) Run(ctx context.Context, q Request) (Result, error) {
 	}
 	// Keep publishing after Kafka has rejected a record, and list that record's row as unsent.
 	publisher.SkipsRejected = true
-	publisher.OnSkip = func(poison *relay.Poison, rec *router.Record) {
+	publisher.OnSkip = func(poison *poison.Poison, rec *router.Record) {
 		s.unsent.add(rec.Table, rowName(rec.Trace), poison.Reason, poison)
 	}
 

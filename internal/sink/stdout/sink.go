@@ -15,6 +15,8 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"outbox-relay/internal/poison"
+	"outbox-relay/internal/sink"
 	"outbox-relay/router"
 )
 
@@ -98,6 +100,12 @@ func (s *Sink) Publish(_ context.Context, rec *router.Record, seq uint64) error 
 	}
 	return s.flush()
 }
+
+// Refuse returns p, so the poison policy applies at once: every earlier record is already acknowledged.
+func (*Sink) Refuse(_ context.Context, _ *router.Record, _ uint64, p *poison.Poison) error { return p }
+
+// Stats returns the zero value, because the sink has no servers and keeps no record waiting.
+func (*Sink) Stats() sink.Stats { return sink.Stats{} }
 
 // Flush writes what is buffered and acknowledges it.
 func (s *Sink) Flush() {

@@ -11,7 +11,7 @@ import (
 	"slices"
 	"time"
 
-	"outbox-relay/relay"
+	"outbox-relay/internal/status"
 )
 
 // auditedRelay runs the relay with the audit. An audit does not cover the rows from before its first pass, so each run
@@ -97,9 +97,9 @@ func (a *auditedRelay) awaitVerified(ctx context.Context, c *child, rows int64) 
 	}
 }
 
-func (a *auditedRelay) auditStatus(ctx context.Context) (relay.AuditStatus, error) {
+func (a *auditedRelay) auditStatus(ctx context.Context) (status.Audit, error) {
 	var status struct {
-		Audit relay.AuditStatus `json:"audit"`
+		Audit status.Audit `json:"audit"`
 	}
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+a.address+"/status", http.NoBody)
 	if err != nil {

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"outbox-relay/config"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 var auditOn = []string{"--set=audit.enabled=true", "--set=audit.delay=1s"}
@@ -93,7 +93,7 @@ func testAuditAndPossibleLosses(t *testing.T, released *build) {
 		defer stop()
 		if next[b] == released {
 			// The release lists a stored loss while it starts, but refuses to dismiss it until it is active.
-			s.awaitStatus(address, "the active role", func(status relay.Status) bool { return status.Role == relay.RoleActive })
+			s.awaitStatus(address, "the active role", func(st status.Status) bool { return st.Role == status.RoleActive })
 		}
 		run(t, s.dir, next[b].binary, "dismiss", s.awaitLoss(address), "--set=http.address="+address)
 	})
@@ -106,19 +106,19 @@ func (s *site) insertUnlogged() {
 }
 
 // awaitAudited waits until the audit has finished a pass, and has checked that many rows since it began.
-func (s *site) awaitAudited(address string, rows int) relay.Status {
+func (s *site) awaitAudited(address string, rows int) status.Status {
 	s.t.Helper()
-	return s.awaitStatus(address, fmt.Sprint("the audit of ", rows, " rows"), func(status relay.Status) bool {
+	return s.awaitStatus(address, fmt.Sprint("the audit of ", rows, " rows"), func(status status.Status) bool {
 		return status.Audit != nil && !status.Audit.Through.IsZero() && status.Audit.Checked >= int64(rows)
 	})
 }
 
 // awaitAuditedToNow is awaitAudited, and also waits until the audit is past every row that is committed. The count does
 // not show that, because a row that commits while a pass begins can be checked by the next pass too.
-func (s *site) awaitAuditedToNow(address string, rows int) relay.Status {
+func (s *site) awaitAuditedToNow(address string, rows int) status.Status {
 	s.t.Helper()
 	now := time.Now()
-	s.awaitStatus(address, "a pass that began after the last row", func(status relay.Status) bool {
+	s.awaitStatus(address, "a pass that began after the last row", func(status status.Status) bool {
 		return status.Audit != nil && status.Audit.Through.After(now)
 	})
 	return s.awaitAudited(address, rows)
@@ -127,19 +127,19 @@ func (s *site) awaitAuditedToNow(address string, rows int) relay.Status {
 // awaitLoss returns the id of the first possible loss.
 func (s *site) awaitLoss(address string) string {
 	s.t.Helper()
-	status := s.awaitStatus(address, "a possible loss", func(status relay.Status) bool {
+	status := s.awaitStatus(address, "a possible loss", func(status status.Status) bool {
 		return len(status.PossibleLosses) > 0
 	})
 	return status.PossibleLosses[0].ID
 }
 
-func (s *site) awaitStatus(address, what string, done func(relay.Status) bool) (status relay.Status) {
+func (s *site) awaitStatus(address, what string, done func(status.Status) bool) (st status.Status) {
 	s.t.Helper()
 	sandbox.Eventually(s.t, what, func() bool {
 		_, body := request(s.t, "GET", address, "/status")
-		status = relay.Status{}
-		must(s.t, json.Unmarshal([]byte(body), &status))
-		return done(status)
+		st = status.Status{}
+		must(s.t, json.Unmarshal([]byte(body), &st))
+		return done(st)
 	})
-	return status
+	return st
 }

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/kittest"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 // The TRUNCATE and the early deletions have no format version, so a build that cannot read them would drop them without
@@ -32,7 +32,7 @@ func testDelayedDelete(t *testing.T, from, to *build, store string) {
 	s.insert(`('d', 'Placed', '4')`)
 	s.awaitAudited(address, 4)
 	released := time.Now()
-	s.awaitStatus(address, "a later pass of the audit", func(status relay.Status) bool {
+	s.awaitStatus(address, "a later pass of the audit", func(status status.Status) bool {
 		return status.Audit != nil && status.Audit.Through.After(released)
 	})
 	stop()

@@ -16,10 +16,10 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
 	"outbox-relay/internal/app/setup"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/internal/testkit/kittest"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 // Since 0.4.0 a checkpoint's envelope has the history of the rules, updated rows, and the ids of a possible loss. They
@@ -35,11 +35,11 @@ func testEnvelope(t *testing.T, from, to *build, store string) {
 	before := s.loadCheckpoint(store)
 
 	address, stop := s.start(to, append([]string{store}, auditOn...)...)
-	status := s.awaitStatus(address, "the takeover", func(status relay.Status) bool {
+	st := s.awaitStatus(address, "the takeover", func(status status.Status) bool {
 		return status.Ready && len(status.UpdatedRows) > 0 && len(status.PossibleLosses) > 0
 	})
-	kittest.Equal(t, status.UpdatedRows[0].ID, reported.UpdatedRows[0].ID)
-	kittest.Equal(t, status.PossibleLosses[0].ID, reported.PossibleLosses[0].ID)
+	kittest.Equal(t, st.UpdatedRows[0].ID, reported.UpdatedRows[0].ID)
+	kittest.Equal(t, st.PossibleLosses[0].ID, reported.PossibleLosses[0].ID)
 	stop()
 
 	after := s.loadCheckpoint(store)
@@ -61,7 +61,7 @@ func testEnvelope(t *testing.T, from, to *build, store string) {
 	run(t, s.dir, to.binary, "verify", "--where=id = 1", store)
 	address, stop = s.start(to, store)
 	defer stop()
-	s.awaitStatus(address, "readiness", func(status relay.Status) bool { return status.Ready })
+	s.awaitStatus(address, "readiness", func(status status.Status) bool { return status.Ready })
 	run(t, s.dir, to.binary, "replay", "--updated", "--yes", store, "--set=http.address="+address)
 	s.wantRecords("a=2 a=2")
 }
@@ -95,7 +95,7 @@ func TestUpdatedRowsAreReportedAsBefore(t *testing.T) {
 		defer stop()
 		s.awaitMarked()
 		s.sql("UPDATE outbox SET id = 7")
-		s.awaitStatus(address, "the updated row", func(status relay.Status) bool { return len(status.UpdatedRows) == 1 })
+		s.awaitStatus(address, "the updated row", func(status status.Status) bool { return len(status.UpdatedRows) == 1 })
 		_, body := request(t, "GET", address, "/status")
 		shown := run(t, s.dir, b.binary, "checkpoint", "show", "--json")
 		for from, text := range map[string]string{"/status": body, "checkpoint show": shown} {
@@ -114,7 +114,7 @@ func TestUpdatedRowsAreReportedAsBefore(t *testing.T) {
 
 // fillEnvelope lets b publish row 1 under an earlier rule, and row 2 under the site's. Row 2 is then updated, and row 3
 // never reaches the binlog. It returns b's last status.
-func (s *site) fillEnvelope(b *build, sets ...string) relay.Status {
+func (s *site) fillEnvelope(b *build, sets ...string) status.Status {
 	s.t.Helper()
 	sets = append(sets, auditOn...)
 	earlier := "--set=tables.0.topic=" + sandbox.SharedKafka(s.t).NewTopic(s.t, 1, nil)
@@ -133,7 +133,7 @@ func (s *site) fillEnvelope(b *build, sets ...string) relay.Status {
 	s.awaitAuditedToNow(address, 2)
 	s.sql("UPDATE outbox SET status = 'PENDING' WHERE id = 2")
 	s.insertUnlogged()
-	return s.awaitStatus(address, "the updated row and the loss", func(status relay.Status) bool {
+	return s.awaitStatus(address, "the updated row and the loss", func(status status.Status) bool {
 		return len(status.UpdatedRows) > 0 && len(status.PossibleLosses) > 0
 	})
 }

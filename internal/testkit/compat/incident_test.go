@@ -12,8 +12,8 @@ import (
 	"testing"
 
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 // newIncidentSite returns a site whose relay halts at a bad row of the type Strict, and skips other bad rows.
@@ -47,7 +47,7 @@ func (s *site) awaitHaltAt(address string, row int) (id string) {
 // awaitProblem waits for a problem that names a row, and returns its id.
 func (s *site) awaitProblem(address string, code problem.Code, row int) (id string) {
 	s.t.Helper()
-	s.awaitStatus(address, fmt.Sprintf("%s with row %d", code, row), func(status relay.Status) bool {
+	s.awaitStatus(address, fmt.Sprintf("%s with row %d", code, row), func(status status.Status) bool {
 		for _, p := range status.Problems {
 			if p.Code == code && slices.Contains(p.Rows.FirstIDs, strconv.Itoa(row)) {
 				id = p.ID

@@ -5,8 +5,8 @@ import (
 	"testing"
 
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/kittest"
-	"outbox-relay/relay"
 )
 
 // A build that could not read the stored codes would report no problems until it had found the stall again.
@@ -16,7 +16,7 @@ func TestAnOpenProblemIsRememberedInAnUpgradeAndARollback(t *testing.T) {
 		s := newSite(t)
 		run(t, s.dir, from.binary, "run", "--until-caught-up", store)
 		missingTopic := "--set=tables.0.topic=" + s.topic + ".missing"
-		stalled := func(status relay.Status) bool {
+		stalled := func(status status.Status) bool {
 			return slices.ContainsFunc(status.Problems, func(p problem.Problem) bool { return p.Covers(problem.TopicStalled) })
 		}
 
@@ -28,7 +28,7 @@ func TestAnOpenProblemIsRememberedInAnUpgradeAndARollback(t *testing.T) {
 
 		address, stop = s.start(to, store, missingTopic)
 		defer stop()
-		s.awaitStatus(address, "the stall after the restart", func(status relay.Status) bool {
+		s.awaitStatus(address, "the stall after the restart", func(status status.Status) bool {
 			if status.Ready && !stalled(status) && !slices.Contains(status.Checking, problem.TopicStalled) {
 				t.Errorf("the relay has forgotten the stall, and is checking only %v", status.Checking)
 			}

@@ -3,9 +3,9 @@ package compat
 import (
 	"testing"
 
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/kittest"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 // The release publishes ZEROFILL and FLOAT(M,D) columns without their padding, and stores layouts that lack it.
@@ -31,7 +31,7 @@ func TestRecordsWithoutPaddingStayDeliveredAfterAnUpgrade(t *testing.T) {
 
 	address, stop = s.start(current, key, "--set=tables.0.after_publish.retention=1s")
 	s.awaitAuditedToNow(address, 2)
-	s.awaitStatus(address, "both rows to be deleted", func(status relay.Status) bool {
+	s.awaitStatus(address, "both rows to be deleted", func(status status.Status) bool {
 		kittest.Equal(t, len(status.PossibleLosses), 0)
 		return s.rows("TRUE") == ""
 	})

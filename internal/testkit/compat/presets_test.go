@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/kittest"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 // The presets of release 0.11.0 leave out the headers column, and give a CloudEvent the row's id. The tests in this
@@ -28,7 +28,7 @@ func TestThePresetsChangeDuringAStall(t *testing.T) {
 		run(t, s.dir, from.binary, "run", "--until-caught-up")
 		before := s.startDaemon(from, nil)
 		stopWriting := s.keepWriting(s.topic, missing)
-		s.awaitStatus(string(before.Endpoint()), "the stall", func(status relay.Status) bool {
+		s.awaitStatus(string(before.Endpoint()), "the stall", func(status status.Status) bool {
 			return len(status.Problems) > 0 && status.Problems[0].Code == problem.TopicStalled
 		})
 		must(t, before.StopCleanly(t.Context()))
@@ -49,7 +49,7 @@ func TestThePresetsChangeDuringASnapshot(t *testing.T) {
 		s.sql("UPDATE outbox SET aggregate_id = NULL WHERE id = 21")
 		before := s.startDaemon(from, nil)
 		stopWriting := s.keepWriting(s.topic)
-		s.awaitStatus(string(before.Endpoint()), "the halt", func(status relay.Status) bool {
+		s.awaitStatus(string(before.Endpoint()), "the halt", func(status status.Status) bool {
 			return len(status.Problems) > 0 && status.Problems[0].Code == problem.PoisonRow
 		})
 		must(t, before.StopCleanly(t.Context()))
@@ -92,7 +92,7 @@ func TestAPairWithoutTokenOrAuditUpgradesOneInstanceAtATime(t *testing.T) {
 
 	start := func(b *build, role string, flags ...string) *sandbox.Daemon {
 		daemon := s.startDaemon(b, flags)
-		s.awaitStatus(string(daemon.Endpoint()), "the role "+role, func(status relay.Status) bool {
+		s.awaitStatus(string(daemon.Endpoint()), "the role "+role, func(status status.Status) bool {
 			return status.Ready && string(status.Role) == role
 		})
 		return daemon
@@ -232,7 +232,7 @@ func (s *site) wantAllDelivered(
 	s.awaitAuditedToNow(address, 1)
 	db := s.mysql.DB(t, s.name)
 	kittest.Await(t, "", func() string { return kittest.Query(t, db, "SELECT id FROM outbox") })
-	status := s.awaitStatus(address, "no problems", func(status relay.Status) bool { return len(status.Problems) == 0 })
+	status := s.awaitStatus(address, "no problems", func(status status.Status) bool { return len(status.Problems) == 0 })
 	if status.Audit.Unknown > 0 {
 		t.Errorf("the audit could not judge every row: %+v", status.Audit)
 	}

@@ -10,10 +10,10 @@ import (
 
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/internal/testkit/kittest"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 // storedCodes are the problems that only the checkpoint knows of after a restart, since 0.5.0.
@@ -51,7 +51,7 @@ func TestProblemsAreReportedAsBefore(t *testing.T) {
 		address, stop := s.startWithProblems(b, "--set=checkpoint.store=file")
 		defer stop()
 		s.awaitStoredProblems(address)
-		s.awaitStatus(address, "the periodic check to miss the renamed table", func(status relay.Status) bool {
+		s.awaitStatus(address, "the periodic check to miss the renamed table", func(status status.Status) bool {
 			return slices.ContainsFunc(status.Problems, func(p problem.Problem) bool {
 				return p.Code == problem.TableRenamed && len(p.Effects) > 0
 			})
@@ -121,7 +121,7 @@ func (s *site) startWithProblems(b *build, store string) (address string, stop f
 func (s *site) awaitStoredProblems(address string) map[problem.Code]string {
 	s.t.Helper()
 	ids := map[problem.Code]string{}
-	s.awaitStatus(address, fmt.Sprint("the problems ", storedCodes), func(status relay.Status) bool {
+	s.awaitStatus(address, fmt.Sprint("the problems ", storedCodes), func(status status.Status) bool {
 		clear(ids)
 		for _, p := range status.Problems {
 			if slices.Contains(storedCodes, p.Code) {

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"outbox-relay/relay"
+	"outbox-relay/internal/status"
 )
 
 // The relay is paused, so it is killed with the whole catch-up still to do.
@@ -25,8 +25,8 @@ func TestARollbackDuringTheCatchUpOfARenamedTableLosesNothing(t *testing.T) {
 		rule := "[{table: " + s.name + "." + table + ", topic: " + s.topic + ", after_publish: {action: mark}}, "
 		must(t, os.WriteFile(path, []byte(strings.Replace(string(text), "tables: [", "tables: "+rule, 1)), 0o600))
 	}
-	caughtUp := func(st relay.Status) bool { return st.Ready && st.CaughtUp && st.Snapshot == nil }
-	paused := func(st relay.Status) bool { return st.Cause == "paused" && st.Checkpoint.GTIDSet != "" }
+	caughtUp := func(st status.Status) bool { return st.Ready && st.CaughtUp && st.Snapshot == nil }
+	paused := func(st status.Status) bool { return st.Cause == "paused" && st.Checkpoint.GTIDSet != "" }
 
 	watch("before_rename")
 	address, kill := s.startToKill(current)

@@ -6,9 +6,9 @@ import (
 	"testing"
 
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/kittest"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 func TestNoUpgradeOrRollbackPublishesARepairedDeadLetter(t *testing.T) {
@@ -63,7 +63,7 @@ func TestARollbackReadsThousandsOfRepairsBehindAPendingDeadLetter(t *testing.T) 
 	s.sql("UPDATE outbox SET payload = CAST(id AS JSON) WHERE aggregate_id = 'a'")
 
 	address, stop := s.start(current, topic)
-	s.awaitStatus(address, "the count of dead letters", func(status relay.Status) bool {
+	s.awaitStatus(address, "the count of dead letters", func(status status.Status) bool {
 		return slices.ContainsFunc(status.Problems, func(p problem.Problem) bool { return p.Covers(problem.DeadLetters) })
 	})
 	s.fix(current, address, exitOpen, topic)

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"outbox-relay/relay"
+	"outbox-relay/internal/status"
 )
 
 // During a rollout, the status command of one build meets the relay of the other. Its layout is no promise.
@@ -23,7 +23,7 @@ func TestStatusReadsTheOtherBuild(t *testing.T) {
 			s.wantStatus(asking, address, ready, words...)
 		}
 		s.awaitAudited(address, 0)
-		s.awaitStatus(address, "readiness", func(status relay.Status) bool { return status.Ready })
+		s.awaitStatus(address, "readiness", func(status status.Status) bool { return status.Ready })
 		ask(true)
 
 		s.insertUnlogged()
@@ -32,7 +32,7 @@ func TestStatusReadsTheOtherBuild(t *testing.T) {
 
 		// An earlier command does not know the token that today's relay creates.
 		run(t, s.dir, current.binary, "pause", "--set=http.address="+address)
-		s.awaitStatus(address, "the pause", func(status relay.Status) bool { return !status.Ready })
+		s.awaitStatus(address, "the pause", func(status status.Status) bool { return !status.Ready })
 		ask(false, id)
 	})
 }
@@ -62,7 +62,7 @@ func (s *site) wantStatus(b *build, address string, ready bool, words ...string)
 			}
 		}
 		if asJSON {
-			var status relay.Status
+			var status status.Status
 			must(s.t, json.Unmarshal([]byte(out), &status))
 			if status.Name != name || status.Ready != ready {
 				s.t.Errorf("status of %s reports %s as ready=%t, want %s and %t", b.name, status.Name, status.Ready, name, ready)

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"outbox-relay/config"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 // The relay is killed while rows are unaudited, and the tenants are migrated before the other build starts. Every
@@ -71,7 +71,7 @@ func (s *site) expectALossAfterTheCrashIsFound(b *build, store string) {
 		"--set=checkpoint.store="+store, "--set=audit.enabled=true", "--set=audit.delay=1s")
 	defer kill()
 	now := time.Now()
-	st := s.awaitStatus(address, "the audit", func(st relay.Status) bool {
+	st := s.awaitStatus(address, "the audit", func(st status.Status) bool {
 		return st.Audit != nil && st.Audit.Through.After(now)
 	})
 	if st.Audit.Missing != 1 || st.Audit.Unknown != 0 {
@@ -108,7 +108,7 @@ func newTenantSite(t *testing.T, tenants int) *site {
 func (s *site) awaitQuietAudit(address string, rows int) {
 	s.t.Helper()
 	now := time.Now()
-	s.awaitStatus(address, "the audit", func(st relay.Status) bool {
+	s.awaitStatus(address, "the audit", func(st status.Status) bool {
 		if st.Halt != nil || len(st.PossibleLosses) > 0 || st.Audit != nil && st.Audit.Unknown > 0 {
 			s.t.Fatalf("the relay reports %+v", st)
 		}

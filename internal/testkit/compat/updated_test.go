@@ -3,7 +3,7 @@ package compat
 import (
 	"testing"
 
-	"outbox-relay/relay"
+	"outbox-relay/internal/status"
 )
 
 func TestARollbackContinuesFromACheckpointWithUpdatedRows(t *testing.T) {
@@ -14,7 +14,7 @@ func TestARollbackContinuesFromACheckpointWithUpdatedRows(t *testing.T) {
 	address, stop := s.start(current)
 	s.awaitMarked()
 	s.sql("UPDATE outbox SET id = 7")
-	s.awaitStatus(address, "the warning", func(status relay.Status) bool { return len(status.UpdatedRows) == 1 })
+	s.awaitStatus(address, "the warning", func(status status.Status) bool { return len(status.UpdatedRows) == 1 })
 	stop()
 	s.insert(`('a', 'Placed', '2')`)
 	_, stop = s.start(latest)

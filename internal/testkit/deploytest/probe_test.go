@@ -10,8 +10,8 @@ import (
 	"syscall"
 	"testing"
 
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 // instance is a running relay with several sources.
@@ -38,11 +38,11 @@ func (in *instance) probe() error {
 	return err
 }
 
-func (in *instance) sources(t *testing.T) []relay.Status {
+func (in *instance) sources(t *testing.T) []status.Status {
 	t.Helper()
 	text, err := body(http.Get(in.url + "/status"))
 	must(t, err)
-	var overview relay.Overview
+	var overview status.Overview
 	must(t, json.Unmarshal(text, &overview))
 	return overview.Sources
 }
@@ -53,7 +53,7 @@ func (in *instance) waitPasses(t *testing.T) {
 }
 
 // passesUntil expects the probe to pass all the time, until a source's status is as wanted.
-func (in *instance) passesUntil(t *testing.T, source int, wanted func(relay.Status) bool) {
+func (in *instance) passesUntil(t *testing.T, source int, wanted func(status.Status) bool) {
 	t.Helper()
 	sandbox.Eventually(t, "the source's status", func() bool {
 		done := wanted(in.sources(t)[source])
@@ -76,8 +76,8 @@ func (in *instance) failsUntil(t *testing.T, parts ...string) {
 	}
 }
 
-func isReady(st relay.Status) bool  { return st.Ready }
-func notReady(st relay.Status) bool { return !st.Ready }
+func isReady(st status.Status) bool  { return st.Ready }
+func notReady(st status.Status) bool { return !st.Ready }
 
 // twoShards is an outbox with the sources a and b. A test may stop the server of a.
 type twoShards struct {
@@ -133,7 +133,7 @@ func TestAReadOnlyShardLeavesPodsReady(t *testing.T) {
 	next, _ := s.start(t)
 	next.waitPasses(t)
 	must(t, old.Stop(t.Context()))
-	next.passesUntil(t, 0, func(st relay.Status) bool { return st.LeaseHeld })
+	next.passesUntil(t, 0, func(st status.Status) bool { return st.LeaseHeld })
 	must(t, next.Stop(t.Context()))
 
 	alone, _ := s.start(t)
@@ -193,7 +193,7 @@ func TestALeaderThatIsPausedOrHaltedPassesUnlessMisconfigured(t *testing.T) {
 	first.waitPasses(t)
 	poison := "INSERT INTO " + s.table + " VALUES (NULL, 'Bestätigung', 'k', 'Placed', '{}')"
 	must(t, s.servers[0].Exec(t.Context(), poison))
-	first.passesUntil(t, 0, func(st relay.Status) bool { return st.Cause == relay.CauseHalted })
+	first.passesUntil(t, 0, func(st status.Status) bool { return st.Cause == status.CauseHalted })
 	output(t, exec.Command(relayBinary(t), "pause", "--source=b", "--config", config,
 		"--set=http.address="+strings.TrimPrefix(first.url, "http://")))
 	first.passesUntil(t, 1, notReady)

@@ -11,8 +11,8 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 var allOperations = flag.Bool("all-operations", false,
@@ -73,7 +73,7 @@ func TestShardsOnKubernetes(t *testing.T) {
 // operate runs the routine operations on group a, and moves a shard.
 func (r *shardedRelease) operate(t *testing.T, shard, from, to string) {
 	r.step(t, "evict both pods", r.evictBoth)
-	r.step(t, "kill a leader", func(t *testing.T) { r.kill(r.podOf(t, "shard1", relay.RoleActive)) })
+	r.step(t, "kill a leader", func(t *testing.T) { r.kill(r.podOf(t, "shard1", status.RoleActive)) })
 	r.step(t, "move "+shard, func(t *testing.T) { r.move(t, shard, from, to) })
 	if !*allOperations {
 		return
@@ -168,13 +168,13 @@ func (r *shardedRelease) step(t *testing.T, name string, operation func(*testing
 }
 
 // leaders returns the statuses of the active relays. It fails the test if any relay raises an alarm.
-func (r *shardedRelease) leaders(t *testing.T) (active []relay.Status) {
+func (r *shardedRelease) leaders(t *testing.T) (active []status.Status) {
 	for _, c := range r.containers {
 		for _, st := range c.sources(t) {
 			if st.Halted != "" || len(st.PossibleLosses) > 0 || st.Audit != nil && st.Audit.Missing+st.Audit.Unknown > 0 {
 				t.Fatalf("a false alarm: %+v\naudit: %+v", st, st.Audit)
 			}
-			if st.Role == relay.RoleActive {
+			if st.Role == status.RoleActive {
 				active = append(active, st)
 			}
 		}
@@ -182,7 +182,7 @@ func (r *shardedRelease) leaders(t *testing.T) (active []relay.Status) {
 	return active
 }
 
-func (r *shardedRelease) podOf(t *testing.T, shard string, role relay.Role) *container {
+func (r *shardedRelease) podOf(t *testing.T, shard string, role status.Role) *container {
 	for _, c := range r.containers {
 		for _, st := range c.sources(t) {
 			if st.Name == r.load.name+"-"+shard && st.Role == role {
@@ -215,8 +215,8 @@ func (r *shardedRelease) move(t *testing.T, shard, from, to string) {
 
 // evictBoth expects that the second eviction in a group is refused until the first pod's replacement is ready.
 func (r *shardedRelease) evictBoth(t *testing.T) {
-	first := r.podOf(t, "shard1", relay.RoleActive)
-	second := r.podOf(t, "shard1", relay.RoleStandby)
+	first := r.podOf(t, "shard1", status.RoleActive)
+	second := r.podOf(t, "shard1", status.RoleStandby)
 	r.until(t, "the first eviction", func() bool { return r.evict(t, first) })
 	r.until(t, "the second eviction", func() bool { return r.evict(t, second) })
 	for _, c := range r.containers {

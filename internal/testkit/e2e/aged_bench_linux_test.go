@@ -12,9 +12,9 @@ import (
 
 	"github.com/IBM/sarama"
 
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/checklist"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 var agedSizes = flag.String("aged-rows", "", "the rows of a day in TestAgedBenchmark, such as 200000,2000000")
@@ -122,7 +122,7 @@ func (s *agedSite) benchFix(bytesPerRecord int64) {
 	s.exec(`INSERT INTO orders_outbox (aggregate_type, aggregate_id, event_type, payload, idempotency_key)
 VALUES ('no topic', 'poison', 'Placed', '{}', 'poison')`)
 	recent := 3*agedCopies + s.number("SELECT COUNT(*) FROM orders_outbox WHERE created_at > NOW() - INTERVAL 15 MINUTE")
-	sandbox.Require(s.t, s.relay.WaitStatus(s.ctx, "it halts", func(st relay.Status) bool { return st.Halt != nil }))
+	sandbox.Require(s.t, s.relay.WaitStatus(s.ctx, "it halts", func(st status.Status) bool { return st.Halt != nil }))
 	s.exec("UPDATE orders_outbox SET aggregate_type = 'order' WHERE idempotency_key = 'poison'")
 
 	// It compares three times, and a fetch begins with a whole batch.

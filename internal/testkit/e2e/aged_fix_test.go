@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"outbox-relay/internal/problem"
-	"outbox-relay/relay"
+	"outbox-relay/internal/status"
 )
 
 func TestFixOfAnUnloggedRowFetchesNoOldRecords(t *testing.T) {
@@ -27,12 +27,12 @@ func TestFixOfAnUnloggedRowFetchesNoOldRecords(t *testing.T) {
 	}
 
 	s.exec("SET sql_log_bin = 0;" + agedInsert(1, agedPayload))
-	waitStatus(t, s.relay, "the audit names the row", func(st relay.Status) bool {
+	waitStatus(t, s.relay, "the audit names the row", func(st status.Status) bool {
 		return len(st.Problems) > 0 && st.Problems[0].Code == problem.PossibleLoss
 	})
 
 	c, out := s.run(0, "fix", "--yes")
 	s.atMost("bytes fetched", c.fetched, 5_000_000)
 	s.expectText(out.Stdout, "Published 1 row")
-	waitStatus(t, s.relay, "no problem", func(st relay.Status) bool { return len(st.Problems) == 0 })
+	waitStatus(t, s.relay, "no problem", func(st status.Status) bool { return len(st.Problems) == 0 })
 }

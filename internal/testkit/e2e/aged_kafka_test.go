@@ -9,10 +9,10 @@ import (
 	"testing"
 	"time"
 
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/checklist"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 // sweepTime is long enough for several rounds of a sweeper that hurries.
@@ -39,14 +39,14 @@ func TestOneRowCostsKafkaLittleAfterADay(t *testing.T) {
 	s.step("fix of a corrected row", func() {
 		s.exec(strings.Replace(agedInsert(1, agedPayload), "'order',", "'no topic',", 1))
 		s.relay = start(s.t, s.Site, e2e.RelayOptions{Config: s.options.Config, Args: []string{"--set=audit.delay=1h"}})
-		waitStatus(s.t, s.relay, "a halt", func(st relay.Status) bool { return st.Halt != nil })
+		waitStatus(s.t, s.relay, "a halt", func(st status.Status) bool { return st.Halt != nil })
 		s.exec("UPDATE orders_outbox SET aggregate_type = 'order' ORDER BY id DESC LIMIT 1")
 		s.exec("UPDATE orders_outbox SET created_at = created_at - INTERVAL 1 DAY WHERE id = 1") // another row is due
 
 		c, out := s.run(0, "fix", "--yes")
 		s.atMost("bytes fetched", c.fetched, 10_000) // less than any older batch
 		s.expectText(out.Stdout, "Published the corrected row")
-		waitStatus(s.t, s.relay, "no problem", func(st relay.Status) bool { return len(st.Problems) == 0 })
+		waitStatus(s.t, s.relay, "no problem", func(st status.Status) bool { return len(st.Problems) == 0 })
 	})
 	s.step("trace of that row once it is deleted", func() {
 		id := s.value("SELECT MAX(id) FROM orders_outbox")
@@ -121,7 +121,7 @@ func TestAnOldDeadLetterCostsAStartNothing(t *testing.T) {
 
 	c := s.cost(func() {
 		s.relay = start(t, s.Site, s.options)
-		waitStatus(t, s.relay, "caught up", func(st relay.Status) bool { return st.CaughtUp })
+		waitStatus(t, s.relay, "caught up", func(st status.Status) bool { return st.CaughtUp })
 		time.Sleep(sweepTime)
 	})
 	s.atMost("bytes fetched", c.fetched, 50_000)

@@ -11,10 +11,10 @@ import (
 	"testing"
 	"time"
 
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/checklist"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 const (
@@ -155,12 +155,12 @@ func (s *agedSite) number(query string) int64 {
 func (s *agedSite) publish(args ...string) {
 	s.t.Helper()
 	s.relay = start(s.t, s.Site, e2e.RelayOptions{Config: s.options.Config, Args: args})
-	sandbox.Require(s.t, s.relay.WaitStatus(s.ctx, "all is published", func(st relay.Status) bool {
+	sandbox.Require(s.t, s.relay.WaitStatus(s.ctx, "all is published", func(st status.Status) bool {
 		return st.CaughtUp && st.Snapshot == nil
 	}))
 
 	stored := time.Now().Add(time.Second) // checkpoint.interval
-	sandbox.Require(s.t, s.relay.WaitStatus(s.ctx, "all is audited", func(st relay.Status) bool {
+	sandbox.Require(s.t, s.relay.WaitStatus(s.ctx, "all is audited", func(st status.Status) bool {
 		return st.Audit != nil && st.Audit.Through.After(stored)
 	}))
 }

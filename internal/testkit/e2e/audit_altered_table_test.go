@@ -4,9 +4,9 @@ import (
 	"strings"
 	"testing"
 
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 func TestAuditKeepsTheColumnsOverARestartInItsFirstPass(t *testing.T) {
@@ -42,8 +42,8 @@ func TestARenamedMarkingColumnGetsItsFixOnce(t *testing.T) {
 	s.awaitAllPublished()
 	s.exec("ALTER TABLE orders_outbox CHANGE published_at sent_at DATETIME(6) NULL")
 	s.add("order", "after")
-	var halt *relay.HaltStatus
-	waitStatus(t, r, "a halt", func(st relay.Status) bool {
+	var halt *status.Halt
+	waitStatus(t, r, "a halt", func(st status.Status) bool {
 		halt = st.Halt
 		return halt != nil
 	})

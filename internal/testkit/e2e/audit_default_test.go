@@ -5,8 +5,8 @@ import (
 	"testing"
 
 	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
-	"outbox-relay/relay"
 )
 
 // defaultAudit leaves audit.enabled to the relay, and only shortens the wait for a pass.
@@ -21,7 +21,7 @@ func TestARowThatBypassesTheBinlogIsReportedByDefault(t *testing.T) {
 	s.run()
 
 	s.addUnlogged("lost")
-	s.awaitAudit("has found the row", func(a *relay.AuditStatus) bool { return a.Missing == 1 })
+	s.awaitAudit("has found the row", func(a *status.Audit) bool { return a.Missing == 1 })
 	onlyLoss(t, s.relay, loss.Audit)
 }
 
@@ -41,7 +41,7 @@ func TestTheDefaultAuditDoesNotKeepRowsThatItCannotCheck(t *testing.T) {
 
 	// Covering the table later raises no alarm about the rows from before.
 	s.exec("ALTER TABLE orders_outbox ADD seq BIGINT UNSIGNED AUTO_INCREMENT UNIQUE")
-	s.awaitAudit("covers the table", func(a *relay.AuditStatus) bool { return a.Verified })
+	s.awaitAudit("covers the table", func(a *status.Audit) bool { return a.Verified })
 	if st := s.audited(); len(st.PossibleLosses) > 0 {
 		t.Errorf("got the possible losses %+v", st.PossibleLosses)
 	}
@@ -55,7 +55,7 @@ func TestAPollingPairWithASharedStoreHandsOverTheDefaultAudit(t *testing.T) {
 	s := &auditSite{markSite: newPollSite(t, o)}
 	s.run()
 	standby := start(t, s.Site, e2e.RelayOptions{})
-	waitStatus(t, standby, "it stands by", func(st relay.Status) bool { return st.Role == relay.RoleStandby })
+	waitStatus(t, standby, "it stands by", func(st status.Status) bool { return st.Role == status.RoleStandby })
 	s.add("order", "before")
 	s.awaitAllPublished()
 

@@ -12,9 +12,9 @@ import (
 
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 const (
@@ -150,13 +150,13 @@ func TestAHaltsRepairPublishesOnlyItsRows(t *testing.T) {
 			s.run(auditWaits)
 			s.exec(fmt.Sprintf(plainRow, 1, "halted")) // an equal row that is delivered
 			s.exec("SET " + c.session + "; INSERT INTO plain_1 SET k = 'k'" + c.columns)
-			var halt *relay.HaltStatus
-			waitStatus(t, s.relay, "a halt", func(st relay.Status) bool {
+			var halt *status.Halt
+			waitStatus(t, s.relay, "a halt", func(st status.Status) bool {
 				halt = st.Halt
 				return halt != nil
 			})
 			s.command(s.relay, "skip", halt.Position)
-			waitStatus(t, s.relay, "the halt ends", func(st relay.Status) bool { return st.Halt == nil })
+			waitStatus(t, s.relay, "the halt ends", func(st status.Status) bool { return st.Halt == nil })
 			waitRelayed(t, s.Site, s.relay)
 			expectRepairOf(t, repairIn(t, halt.Remedy), topic, map[string]int{"halted": 2})
 		})

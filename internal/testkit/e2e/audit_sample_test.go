@@ -8,9 +8,9 @@ import (
 	"github.com/IBM/sarama"
 
 	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 	"outbox-relay/relay/relaytest"
 )
 
@@ -40,7 +40,7 @@ func TestTheAuditNamesEveryFaultWhileItSamples(t *testing.T) {
 			s.add("order", "skimmed", "updated")
 			s.exec("UPDATE orders_outbox SET aggregate_id = 'other' WHERE aggregate_id = 'updated'")
 			s.run()
-			st := s.awaitAudit("has checked them", func(a *relay.AuditStatus) bool { return a.Checked > 1 })
+			st := s.awaitAudit("has checked them", func(a *status.Audit) bool { return a.Checked > 1 })
 			if a := st.Audit; a.Checked != 403 || a.Missing+a.Unknown > 0 || !a.Sampling {
 				t.Fatalf("the audit says %+v", a)
 			}
@@ -54,7 +54,7 @@ func TestTheAuditNamesEveryFaultWhileItSamples(t *testing.T) {
 			stop(t, s.relay)
 			s.keepOnlyChanged(s.Topics()[1])
 			s.run()
-			st = s.awaitAudit("has checked them", func(a *relay.AuditStatus) bool { return a.Checked > 403 })
+			st = s.awaitAudit("has checked them", func(a *status.Audit) bool { return a.Checked > 403 })
 			if a := st.Audit; a.Checked != 806 || a.Missing+a.Unknown != 3 || !a.Sampling {
 				t.Errorf("the audit says %+v", a)
 			}

@@ -13,9 +13,9 @@ import (
 
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 // The relay reads the end of a chain, whose middle drops the table. The audit reads the primary.
@@ -82,7 +82,7 @@ func TestAuditSeesAnUncleanElection(t *testing.T) {
 	}
 	truncated := onlyLoss(t, s.relay, loss.KafkaTruncated)
 	fixSite{auditSite: s}.fix(0, "is resolved", truncated.ID, "--yes")
-	s.awaitAudit("has verified the rows", func(a *relay.AuditStatus) bool { return a.Verified })
+	s.awaitAudit("has verified the rows", func(a *status.Audit) bool { return a.Verified })
 	if n, _ := deliveriesOf(t, s.Site, "lost"); n != 1 {
 		t.Errorf("Kafka has the row %d times", n)
 	}
@@ -134,7 +134,7 @@ func TestAuditWithoutReadHoldsDeletesBack(t *testing.T) {
 	}
 	grant(sarama.AclOperationRead)
 	s.await(count, "0")
-	waitStatus(t, s.relay, "the warning is gone", func(st relay.Status) bool {
+	waitStatus(t, s.relay, "the warning is gone", func(st status.Status) bool {
 		return st.Audit.Verified && !strings.Contains(strings.Join(st.Warnings, " "), "audit")
 	})
 	commandSays(t, s.relay, 0, "existing topics (3 checked)", "check")
@@ -196,7 +196,7 @@ func TestAuditNeedsNoIdleConnection(t *testing.T) {
 	s.run("--set=audit.delay=6s")
 	idle := "SELECT COALESCE(GROUP_CONCAT(id SEPARATOR ' '), '') FROM information_schema.PROCESSLIST " +
 		"WHERE command = 'Sleep' AND time >= 3 AND user = '" + s.Database() + "'"
-	s.awaitAudit("has passed the row", func(a *relay.AuditStatus) bool {
+	s.awaitAudit("has passed the row", func(a *status.Audit) bool {
 		for id := range strings.FieldsSeq(s.value(idle)) {
 			_, _ = s.DB.ExecContext(t.Context(), "KILL "+id) // it may have ended
 		}

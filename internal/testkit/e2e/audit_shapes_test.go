@@ -15,9 +15,9 @@ import (
 	"github.com/IBM/sarama"
 
 	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 // newPlainSite has the tables plain_1 and plain_2. Their rule publishes the columns k and v to the topic that it
@@ -84,7 +84,7 @@ func TestAuditRepairKeepsANewerValueWithoutAnID(t *testing.T) {
 	s.run(auditWaits)
 	s.skipPast("INSERT INTO plain (v) VALUES ('lost')")
 	s.run(auditWaits)
-	s.awaitAudit("has chosen its rows", func(a *relay.AuditStatus) bool { return len(a.Tables) > 0 })
+	s.awaitAudit("has chosen its rows", func(a *status.Audit) bool { return len(a.Tables) > 0 })
 	stop(t, s.relay)
 	s.exec("INSERT INTO plain (v) VALUES ('newer')")
 	s.run(auditRepairs)
@@ -222,18 +222,18 @@ func TestAuditDoesNotTakeTheRecordOfAnotherPolledSource(t *testing.T) {
 		"--set=tables.0.key=k", "--set=tables.0.value=v={v}",
 	}})
 	sandbox.Require(t, err)
-	await := func(what string, ok func(*relay.AuditStatus) bool) (last relay.Status) {
-		waitOverview(t, r, what, func(v relay.Overview) bool {
+	await := func(what string, ok func(*status.Audit) bool) (last status.Status) {
+		waitOverview(t, r, what, func(v status.Overview) bool {
 			last, _ = e2e.SourceOf(v, s.Shard(1).Name)
 			return last.Audit != nil && ok(last.Audit)
 		})
 		return last
 	}
-	await("the audit has begun", func(a *relay.AuditStatus) bool { return !a.Since.IsZero() })
+	await("the audit has begun", func(a *status.Audit) bool { return !a.Since.IsZero() })
 	sandbox.Require(t, s.Shard(0).Exec(t.Context(), "INSERT INTO app.plain (v) VALUES ('same')"))
 	sandbox.Eventually(t, "the first row is published", func() bool { return len(committedMessages(t, s.Topic)) == 1 })
 	sandbox.Require(t, s.Shard(1).Exec(t.Context(), "INSERT INTO app.plain (v, status) VALUES ('same', 'PUBLISHED')"))
-	st := await("the second row is checked", func(a *relay.AuditStatus) bool { return a.Checked > 0 })
+	st := await("the second row is checked", func(a *status.Audit) bool { return a.Checked > 0 })
 	if st.Audit.Verified || st.Audit.Unknown != 1 {
 		t.Errorf("%+v\n%q", st.Audit, st.Warnings)
 	}
@@ -314,7 +314,7 @@ func TestAuditPassesSkippedRowsWithoutASchema(t *testing.T) {
 	s.exec("INSERT INTO plain_1 (k, v) VALUES ('known', '1')")
 	s.expectVerified(1)
 	s.exec("INSERT INTO plain_1 (k, v) VALUES ('typo', '2')")
-	waitStatus(t, s.relay, "the row waits for its schema", func(st relay.Status) bool { return st.Stall != nil })
+	waitStatus(t, s.relay, "the row waits for its schema", func(st status.Status) bool { return st.Stall != nil })
 	s.command(s.relay, "skip", "--topic", topic)
 	s.expectVerified(1)
 	s.exec("SET sql_log_bin = 0; INSERT INTO plain_1 (k, v) VALUES ('known', '3')")
@@ -332,7 +332,7 @@ func TestAuditStopsARepairWhoseRecordIsRemoved(t *testing.T) {
 	withKafkaAdmin(t, s.kafka, func(admin sarama.ClusterAdmin) error {
 		return admin.DeleteRecords(topic, map[int32]int64{0: sarama.OffsetNewest})
 	})
-	st := s.awaitAudit("has looked again", func(a *relay.AuditStatus) bool { return a.Repaired > 0 })
+	st := s.awaitAudit("has looked again", func(a *status.Audit) bool { return a.Repaired > 0 })
 	stopped := func(text string) bool { return strings.Contains(text, "the audit has stopped repairing rows") }
 	if st.Audit.Verified || !slices.ContainsFunc(st.Warnings, stopped) {
 		t.Errorf("%+v\n%q", st.Audit, st.Warnings)
@@ -383,20 +383,20 @@ func TestAuditOfSeveralSources(t *testing.T) {
 	t.Parallel()
 	s := newShards(t, 2, fmt.Sprintf("audit: {enabled: true, delay: %s, on_missing: repair}", *auditDelay))
 	r := startShards(t, s)
-	await := func(what string, ok func(int, *relay.AuditStatus) bool) {
+	await := func(what string, ok func(int, *status.Audit) bool) {
 		for i := range 2 {
-			waitOverview(t, r, what, func(v relay.Overview) bool {
+			waitOverview(t, r, what, func(v status.Overview) bool {
 				st, _ := e2e.SourceOf(v, s.Shard(i).Name)
 				return st.Audit != nil && ok(i, st.Audit)
 			})
 		}
 	}
-	await("the audits have begun", func(_ int, a *relay.AuditStatus) bool { return !a.Since.IsZero() })
+	await("the audits have begun", func(_ int, a *status.Audit) bool { return !a.Since.IsZero() })
 	write(t, s.Shard(0), 1)
 	write(t, s.Shard(1), 1)
 	lost := e2e.InsertStatement(goodRow("lost"))
 	sandbox.Require(t, s.Shard(1).Exec(t.Context(), "USE app", "SET sql_log_bin = 0", lost))
-	await("only the second source is repaired", func(i int, a *relay.AuditStatus) bool {
+	await("only the second source is repaired", func(i int, a *status.Audit) bool {
 		return a.Verified && a.Checked > int64(i) && a.Repaired == int64(i)
 	})
 }
@@ -681,7 +681,7 @@ func TestAuditFindsTheRecordsOfASlowCommit(t *testing.T) {
 	go func() {
 		committed <- m.Exec(t.Context(), "INSERT INTO "+s.Database()+".plain_1 (k, v) VALUES ('k', 'a'), ('k', 'b')")
 	}()
-	s.awaitAudit("has read the INSERT", func(a *relay.AuditStatus) bool { return a.Checked == 2 })
+	s.awaitAudit("has read the INSERT", func(a *status.Audit) bool { return a.Checked == 2 })
 	s.exec("SET GLOBAL rpl_semi_sync_master_enabled = 0")
 	sandbox.Require(t, <-committed)
 	s.expectVerified(4)

@@ -12,10 +12,10 @@ import (
 	"testing"
 	"time"
 
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/checklist"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 var auditSources = flag.Int("audit-sources", 0, "sources in TestAuditedSourcesBenchmark")
@@ -59,11 +59,11 @@ func (s *sharedTopic) start() {
 }
 
 // auditedThrough waits for the audits of the first n sources, and returns their statuses.
-func (s *sharedTopic) auditedThrough(at time.Time, n int) (all []relay.Status) {
+func (s *sharedTopic) auditedThrough(at time.Time, n int) (all []status.Status) {
 	s.t.Helper()
 	ctx, cancel := context.WithTimeout(s.t.Context(), 6*time.Minute)
 	defer cancel()
-	sandbox.Require(s.t, s.relay.WaitOverview(ctx, "the rows are audited", func(v relay.Overview) bool {
+	sandbox.Require(s.t, s.relay.WaitOverview(ctx, "the rows are audited", func(v status.Overview) bool {
 		all = nil
 		for i := range n {
 			st, _ := e2e.SourceOf(v, s.Shard(i).Name)
@@ -135,15 +135,15 @@ func (s *sharedTopic) expectEachLossUnderItsSource() {
 	for i := range s.sources {
 		write(t, s.Shard(i), 1)
 	}
-	waitOverview(t, s.relay, "each source has published", func(v relay.Overview) bool {
-		return !slices.ContainsFunc(v.Sources, func(st relay.Status) bool { return st.LastAckedAt.IsZero() })
+	waitOverview(t, s.relay, "each source has published", func(v status.Overview) bool {
+		return !slices.ContainsFunc(v.Sources, func(st status.Status) bool { return st.LastAckedAt.IsZero() })
 	})
 	sandbox.Require(t, s.Shard(frozen).Pause())
 	began := time.Now()
 
 	for i, st := range s.auditedThrough(began, frozen) {
 		id, lacks := lost[i]
-		named := slices.ContainsFunc(st.PossibleLosses, func(l relay.PossibleLoss) bool {
+		named := slices.ContainsFunc(st.PossibleLosses, func(l status.PossibleLoss) bool {
 			return l.Reason == "audit" && strings.Contains(l.Message, " "+id)
 		})
 		if lacks && (!named || st.Audit.Missing != 1) || !lacks && !st.Audit.Verified {

@@ -11,9 +11,9 @@ import (
 	"github.com/IBM/sarama"
 
 	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 var auditDelay = flag.Duration("audit-delay", time.Second, "audit.delay in the tests of the audit")
@@ -50,12 +50,12 @@ func (s *auditSite) run(args ...string) {
 	o := s.options
 	o.Args = slices.Concat(o.Args, args)
 	s.relay = start(s.t, s.Site, o)
-	s.awaitAudit("has begun", func(a *relay.AuditStatus) bool { return !a.Since.IsZero() })
+	s.awaitAudit("has begun", func(a *status.Audit) bool { return !a.Since.IsZero() })
 }
 
-func (s *auditSite) awaitAudit(what string, ok func(*relay.AuditStatus) bool) (last relay.Status) {
+func (s *auditSite) awaitAudit(what string, ok func(*status.Audit) bool) (last status.Status) {
 	s.t.Helper()
-	waitStatus(s.t, s.relay, "the audit "+what, func(st relay.Status) bool {
+	waitStatus(s.t, s.relay, "the audit "+what, func(st status.Status) bool {
 		last = st
 		return st.Audit != nil && ok(st.Audit)
 	})
@@ -63,10 +63,10 @@ func (s *auditSite) awaitAudit(what string, ok func(*relay.AuditStatus) bool) (l
 }
 
 // audited waits until all rows so far are audited.
-func (s *auditSite) audited() relay.Status {
+func (s *auditSite) audited() status.Status {
 	s.t.Helper()
 	now := time.Now()
-	return s.awaitAudit("has passed the present", func(a *relay.AuditStatus) bool { return a.Through.After(now) })
+	return s.awaitAudit("has passed the present", func(a *status.Audit) bool { return a.Through.After(now) })
 }
 
 func (s *auditSite) expectVerified(checked int64) {
@@ -112,15 +112,15 @@ func (s *auditSite) expectRepair(id string) {
 }
 
 // awaitRepair is expectRepair for a cause that the relay reports too, so that the audit's repair does not end it.
-func (s *auditSite) awaitRepair(id string) *relay.AuditStatus {
+func (s *auditSite) awaitRepair(id string) *status.Audit {
 	s.t.Helper()
 	began, named := time.Now(), "the audit found "+s.Database()+".orders_outbox id "+id+" "
 	if !s.relay.Running() {
 		s.run(auditRepairs)
 	}
-	s.awaitAudit("names the row", func(*relay.AuditStatus) bool { return strings.Contains(s.relay.Log(), named) })
+	s.awaitAudit("names the row", func(*status.Audit) bool { return strings.Contains(s.relay.Log(), named) })
 	s.t.Logf("named after %.1f s with a delay of %v", time.Since(began).Seconds(), *auditDelay)
-	st := s.awaitAudit("has repaired it", func(a *relay.AuditStatus) bool { return a.Repaired > 0 })
+	st := s.awaitAudit("has repaired it", func(a *status.Audit) bool { return a.Repaired > 0 })
 	if n, _ := deliveriesOf(s.t, s.Site, "lost"); n != 1 || st.Audit.Repaired != 1 {
 		s.t.Errorf("Kafka has the row %d times; the audit says %+v", n, st.Audit)
 	}
@@ -172,7 +172,7 @@ func TestAuditRepairsItsRowsOfARecreatedTopicAndFixTheOthers(t *testing.T) {
 	s.publishUnaudited()
 	s.recreateTopic()
 	s.run(auditRepairs)
-	waitStatus(t, s.relay, "the audit has repaired its row", func(st relay.Status) bool {
+	waitStatus(t, s.relay, "the audit has repaired its row", func(st status.Status) bool {
 		return st.Audit != nil && st.Audit.Repaired == 1 && st.Audit.Missing == 0
 	})
 	onlyLoss(t, s.relay, loss.KafkaTruncated)
@@ -298,13 +298,13 @@ func TestAuditResumesAnInterruptedPass(t *testing.T) {
 	s.exec("SET TIMESTAMP = UNIX_TIMESTAMP() + 60; " + e2e.InsertStatement(goodRow("first")))
 	added := time.Now()
 	s.run(auditWaits)
-	s.awaitAudit("has chosen its rows", func(a *relay.AuditStatus) bool { return len(a.Tables) > 0 })
+	s.awaitAudit("has chosen its rows", func(a *status.Audit) bool { return len(a.Tables) > 0 })
 	waitRelayed(t, s.Site, s.relay)
 	stop(t, s.relay)
 	stalled := time.Now()
 	s.add("typo", "without a topic")
 	s.run()
-	st := s.awaitAudit("has passed the first row", func(a *relay.AuditStatus) bool { return a.Through.After(added) })
+	st := s.awaitAudit("has passed the first row", func(a *status.Audit) bool { return a.Through.After(added) })
 	if a := st.Audit; !a.Verified || a.Checked != 1 || !a.Through.Before(stalled) {
 		t.Errorf("the audit says %+v", a)
 	}
@@ -372,7 +372,7 @@ func TestAuditWalksATimeColumn(t *testing.T) {
 	run("SET sql_log_bin = 0", "BEGIN", e2e.InsertStatement(goodRow("late")))
 	s.add("order", "later")
 	added := time.Now()
-	s.awaitAudit("has passed the later row, or waits", func(a *relay.AuditStatus) bool {
+	s.awaitAudit("has passed the later row, or waits", func(a *status.Audit) bool {
 		return a.Through.After(added) || time.Since(added) > 5**auditDelay
 	})
 	run("COMMIT", "SET sql_log_bin = 1")
@@ -430,7 +430,7 @@ func TestAuditRepairDoesNotHoldUpAStop(t *testing.T) {
 	s := newAuditSite(t, e2e.SiteOptions{}, false)
 	s.run(auditRepairs)
 	s.exec("SET sql_log_bin = 0; " + e2e.InsertStatement(e2e.Row{Kind: "typo", Key: "without a topic"}))
-	s.awaitAudit("repairs", func(a *relay.AuditStatus) bool { return a.Missing > 0 })
+	s.awaitAudit("repairs", func(a *status.Audit) bool { return a.Missing > 0 })
 	began := time.Now()
 	if stop(t, s.relay); time.Since(began) > 20*time.Second {
 		t.Errorf("the stop has waited %v for the repair's timeout", time.Since(began))

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
-	"outbox-relay/relay"
 )
 
 const (
@@ -19,7 +19,7 @@ const (
 )
 
 // expectUpdated returns the only warning about updated rows, once the audit has passed the present.
-func (s *auditSite) expectUpdated(ids ...string) relay.UpdatedRows {
+func (s *auditSite) expectUpdated(ids ...string) status.UpdatedRows {
 	s.t.Helper()
 	st := s.audited()
 	if len(st.UpdatedRows) != 1 || !slices.Equal(st.UpdatedRows[0].FirstIDs, ids) {
@@ -91,8 +91,8 @@ func TestUpdatedNullPlaceholderGetsAdviceThatPublishesIt(t *testing.T) {
 		r := start(t, s.Site, e2e.RelayOptions{Args: []string{"--set=audit.enabled=false"}})
 		s.relay = r
 		s.exec(fmt.Sprintf(placeholderRow, "NULL"))
-		var halt *relay.HaltStatus
-		waitStatus(t, r, "it halts", func(st relay.Status) bool {
+		var halt *status.Halt
+		waitStatus(t, r, "it halts", func(st status.Status) bool {
 			halt = st.Halt
 			return halt != nil
 		})
@@ -105,7 +105,7 @@ func TestUpdatedNullPlaceholderGetsAdviceThatPublishesIt(t *testing.T) {
 		s.follow(publish + " --yes")
 		expectPlainValues(t, topic, "final")
 		s.awaitPlain(1, "status = 'PUBLISHED'")
-		waitStatus(t, r, "the warning is gone", func(st relay.Status) bool { return st.Ready && st.UpdatedRows == nil })
+		waitStatus(t, r, "the warning is gone", func(st status.Status) bool { return st.Ready && st.UpdatedRows == nil })
 	}
 }
 

@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 	"outbox-relay/relay/relaytest"
 )
 
@@ -105,7 +105,7 @@ func recoverFromArchiveWithKills(t *testing.T, flavor sandbox.Flavor) {
 	}
 
 	r = start(t, s, e2e.RelayOptions{Args: []string{"--set", smallBuffer}})
-	waitStatus(t, r, "it names the missing file", func(st relay.Status) bool {
+	waitStatus(t, r, "it names the missing file", func(st status.Status) bool {
 		return st.Halt != nil && st.Halt.Reason == "purged" && strings.Contains(st.Halt.Message, missing+" is missing")
 	})
 	restore()

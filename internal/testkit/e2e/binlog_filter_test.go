@@ -5,9 +5,9 @@ import (
 	"strings"
 	"testing"
 
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 func TestRemovingAFilterAndRestartingDoesNotHideTheDroppedRows(t *testing.T) {
@@ -40,7 +40,7 @@ func TestRemovingAFilterAndRestartingDoesNotHideTheDroppedRows(t *testing.T) {
 			ignore(s.Database())
 			insert(t, s, e2e.Row{Kind: "order", Key: "filtered"})
 			var command string
-			halted := func(st relay.Status) bool {
+			halted := func(st status.Status) bool {
 				if st.Halt == nil {
 					return false
 				}
@@ -52,7 +52,7 @@ func TestRemovingAFilterAndRestartingDoesNotHideTheDroppedRows(t *testing.T) {
 
 			ignore("")
 			r = start(t, s, e2e.RelayOptions{})
-			waitStatus(t, r, "the halt with its command", func(st relay.Status) bool { return halted(st) && command != "" })
+			waitStatus(t, r, "the halt with its command", func(st status.Status) bool { return halted(st) && command != "" })
 			insert(t, s, e2e.Row{Kind: "order", Key: "later"})
 			if out, err := r.Command(ctx, strings.Fields(command)[1:]...); err != nil || out.Code != 0 {
 				t.Fatalf("%s: %+v, %v", command, out, err)

@@ -8,9 +8,9 @@ import (
 	"strings"
 	"testing"
 
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 func TestTheCleanupGoesOnAfterGTIDsAreTurnedOn(t *testing.T) {
@@ -32,7 +32,7 @@ func TestTheCleanupGoesOnAfterGTIDsAreTurnedOn(t *testing.T) {
 		}
 	}
 	for _, s := range sites {
-		waitStatus(t, s.relay, "a checkpoint of GTIDs", func(st relay.Status) bool {
+		waitStatus(t, s.relay, "a checkpoint of GTIDs", func(st status.Status) bool {
 			return !strings.Contains(st.Checkpoint.GTIDSet, "binlog")
 		})
 	}
@@ -49,7 +49,7 @@ func TestTheCleanupGoesOnAfterGTIDsAreTurnedOn(t *testing.T) {
 	offset := regexp.MustCompile(`binlog\.\d+:`)
 	for _, s := range sites {
 		s.expectValues("abcde")
-		waitStatus(t, s.relay, "no problem", func(st relay.Status) bool { return len(st.Problems) == 0 })
+		waitStatus(t, s.relay, "no problem", func(st status.Status) bool { return len(st.Problems) == 0 })
 		sandbox.Eventually(t, "the cleanup could follow a failover", func() bool {
 			stored, err := os.ReadFile(s.CheckpointPath())
 			return err == nil && !offset.Match(stored)

@@ -11,9 +11,9 @@ import (
 	"testing"
 
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 	"outbox-relay/relay/relaytest"
 )
 
@@ -70,7 +70,7 @@ func TestEnablingGTIDsUnderLoad(t *testing.T) {
 		restart()
 	}
 	for _, r := range relays {
-		waitStatus(t, r, "a checkpoint of GTIDs", func(s relay.Status) bool {
+		waitStatus(t, r, "a checkpoint of GTIDs", func(s status.Status) bool {
 			return s.Checkpoint.GTIDSet != "" && !strings.Contains(s.Checkpoint.GTIDSet, "binlog")
 		})
 	}
@@ -213,12 +213,12 @@ func TestCommandsUseTheServersOwnPositions(t *testing.T) {
 			afterHalt, err := s.Executed(t.Context())
 			noError(t, err)
 			insert(t, s, e2e.Row{Kind: "order", Key: "a"})
-			var halt *relay.HaltStatus
-			waitStatus(t, r, "a halt", func(s relay.Status) bool { halt = s.Halt; return halt != nil })
+			var halt *status.Halt
+			waitStatus(t, r, "a halt", func(s status.Status) bool { halt = s.Halt; return halt != nil })
 			run(0, "skip", halt.Position)
-			waitStatus(t, r, "catching up", func(s relay.Status) bool { return s.Halt == nil && s.CaughtUp })
+			waitStatus(t, r, "catching up", func(s status.Status) bool { return s.Halt == nil && s.CaughtUp })
 			waitAllSaved(t, s, r) // CaughtUp may date from before the halt
-			waitStatus(t, r, "the retention headroom", func(relay.Status) bool {
+			waitStatus(t, r, "the retention headroom", func(status.Status) bool {
 				bytes, _ := r.Metric(t.Context(), `outbox_relay_binlog_distance_bytes{source="`+s.Name+`"}`)
 				return bytes > 0
 			})

@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 // lateEnough lets a second pass, because a server tells its start in whole seconds.
@@ -224,7 +224,7 @@ func TestAFirstStartBesideAnotherRelayIsNoLostCheckpoint(t *testing.T) {
 		"INSERT INTO adopted (k, v, status) VALUES ('kind0', 'sent', 'PUBLISHED'), ('kind0', 'unsent', 'PENDING')")
 	s.run("--set=source.start=snapshot")
 	s.await("SELECT COUNT(*) FROM adopted WHERE status = 'PENDING'", "0")
-	waitStatus(t, s.relay, "it has saved a checkpoint", func(st relay.Status) bool {
+	waitStatus(t, s.relay, "it has saved a checkpoint", func(st status.Status) bool {
 		if slices.ContainsFunc(st.Problems, func(p problem.Problem) bool { return p.Code == problem.CheckpointLost }) {
 			t.Fatalf("the problems are %+v", st.Problems)
 		}

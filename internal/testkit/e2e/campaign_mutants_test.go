@@ -13,9 +13,11 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/checkpoint/filestore"
+	"outbox-relay/internal/poison"
+	"outbox-relay/internal/sink"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 	"outbox-relay/relay/relaytest"
 	"outbox-relay/router"
 )
@@ -26,7 +28,7 @@ import (
 // mutant is one seeded fault and the scenario that has to show it.
 type mutant struct {
 	name     string
-	wrapSink func(h relay.SinkHooks, open openSink) (relay.Sink, error)
+	wrapSink func(h sink.Hooks, open openSink) (sink.Sink, error)
 	// wrapStore changes what is saved.
 	wrapStore func(checkpoint.Store) checkpoint.Store
 	scenario  func(t *testing.T, p *inprocess, mutated bool) *relaytest.Report
@@ -106,7 +108,7 @@ func stopWithoutAcknowledgement(t *testing.T, p *inprocess, mutated bool) *relay
 	p.gates[0].shut.Store(true)
 	insert(t, p.site, e2e.Row{Kind: "order", Key: "k"})
 	insert(t, p.site, e2e.Row{Kind: "payment", Key: "k"})
-	r.wait(t, "both records are at the sink", func(st relay.Status) bool { return st.Sink.InFlightRecords == 2 })
+	r.wait(t, "both records are at the sink", func(st status.Status) bool { return st.Sink.InFlightRecords == 2 })
 	if mutated && p.wrapSink != nil {
 		r.waitSaved(t, p.site)
 	}
@@ -145,7 +147,7 @@ func oneRequestFails(t *testing.T, p *inprocess, mutated bool) *relaytest.Report
 			}
 		}
 	} else {
-		r.wait(t, "both records are at the sink", func(st relay.Status) bool { return st.Sink.InFlightRecords == 2 })
+		r.wait(t, "both records are at the sink", func(st status.Status) bool { return st.Sink.InFlightRecords == 2 })
 	}
 	p.gates[0].shut.Store(false)
 	r.waitSaved(t, p.site)
@@ -181,7 +183,7 @@ func plainRun(rolledBack *atomic.Value) func(*testing.T, *inprocess, bool) *rela
 }
 
 // earlySink acknowledges each record as soon as it has taken it.
-func earlySink(h relay.SinkHooks, open openSink) (relay.Sink, error) {
+func earlySink(h sink.Hooks, open openSink) (sink.Sink, error) {
 	acked := h.Acked
 	h.Acked = func([]uint64) {}
 	inner, err := open(h)
@@ -189,7 +191,7 @@ func earlySink(h relay.SinkHooks, open openSink) (relay.Sink, error) {
 }
 
 type early struct {
-	relay.Sink
+	sink.Sink
 	acked func([]uint64)
 }
 
@@ -217,17 +219,17 @@ func (s ahead) Save(ctx context.Context, c *checkpoint.Checkpoint) error {
 }
 
 // twoInFlight publishes by two producers in turn, so that a partition has two batches in flight that do not wait for each other.
-func twoInFlight(h relay.SinkHooks, open openSink) (relay.Sink, error) {
+func twoInFlight(h sink.Hooks, open openSink) (sink.Sink, error) {
 	a, err := open(h)
 	if err != nil {
 		return nil, err
 	}
 	b, err := open(h)
-	return &twin{sinks: [2]relay.Sink{a, b}}, err
+	return &twin{sinks: [2]sink.Sink{a, b}}, err
 }
 
 type twin struct {
-	sinks [2]relay.Sink
+	sinks [2]sink.Sink
 	turn  int
 }
 
@@ -242,7 +244,7 @@ func (s *twin) Publish(ctx context.Context, rec *router.Record, seq uint64) erro
 	return s.sinks[(s.turn-1)%2].Publish(ctx, rec, seq)
 }
 
-func (s *twin) Refuse(_ context.Context, _ *router.Record, _ uint64, p *relay.Poison) error {
+func (s *twin) Refuse(_ context.Context, _ *router.Record, _ uint64, p *poison.Poison) error {
 	return p
 }
 
@@ -255,20 +257,20 @@ func (s *twin) Drain(ctx context.Context) error {
 	return errors.Join(s.sinks[0].Drain(ctx), s.sinks[1].Drain(ctx))
 }
 
-func (s *twin) Stats() relay.SinkStats {
+func (s *twin) Stats() sink.Stats {
 	a, b := s.sinks[0].Stats(), s.sinks[1].Stats()
 	a.Records += b.Records
 	return a
 }
 
 // droppingSink acknowledges the third record and forgets it.
-func droppingSink(h relay.SinkHooks, open openSink) (relay.Sink, error) {
+func droppingSink(h sink.Hooks, open openSink) (sink.Sink, error) {
 	inner, err := open(h)
 	return &dropping{Sink: inner, acked: h.Acked}, err
 }
 
 type dropping struct {
-	relay.Sink
+	sink.Sink
 	acked func([]uint64)
 	count int
 }
@@ -286,8 +288,8 @@ const phantom = ^uint64(0)
 
 // rollbackSink publishes the row of the rolled-back transaction before the first one, as a relay would that does not look at the end of
 // a transaction.
-func rollbackSink(id *atomic.Value) func(relay.SinkHooks, openSink) (relay.Sink, error) {
-	return func(h relay.SinkHooks, open openSink) (relay.Sink, error) {
+func rollbackSink(id *atomic.Value) func(sink.Hooks, openSink) (sink.Sink, error) {
+	return func(h sink.Hooks, open openSink) (sink.Sink, error) {
 		acked := h.Acked
 		h.Acked = func(seqs []uint64) {
 			acked(slices.DeleteFunc(slices.Clone(seqs), func(seq uint64) bool { return seq == phantom }))
@@ -298,7 +300,7 @@ func rollbackSink(id *atomic.Value) func(relay.SinkHooks, openSink) (relay.Sink,
 }
 
 type rollback struct {
-	relay.Sink
+	sink.Sink
 	id   *atomic.Value
 	done bool
 }

@@ -13,8 +13,8 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 	"outbox-relay/relay/relaytest"
 )
 
@@ -24,7 +24,7 @@ type ChaosAudit struct {
 	// Compacted ones have no record any more.
 	Rows, Late, Ignored, DeadLetters, Compacted int64
 	Reloads, Purges                             int
-	Status                                      relay.AuditStatus // after the last row
+	Status                                      status.Audit // after the last row
 	Alarms                                      []string
 	// Untried is set if a long run had no reload, or none of one kind of those rows.
 	Untried bool
@@ -118,7 +118,7 @@ func (a *chaosAuditor) createTable(ctx context.Context) error {
 }
 
 // await returns the audit's status once ok accepts it.
-func (a *chaosAuditor) await(ctx context.Context, ok func(relay.Status) bool) (st relay.Status, err error) {
+func (a *chaosAuditor) await(ctx context.Context, ok func(status.Status) bool) (st status.Status, err error) {
 	ctx, cancel := context.WithTimeout(ctx, settleTime)
 	defer cancel()
 	err = sandbox.Poll(ctx, func() (bool, error) {
@@ -137,7 +137,7 @@ func (a *chaosAuditor) start(ctx context.Context) error {
 	if a == nil {
 		return nil
 	}
-	if _, err := a.await(ctx, func(st relay.Status) bool { return !st.Audit.Through.IsZero() }); err != nil {
+	if _, err := a.await(ctx, func(st status.Status) bool { return !st.Audit.Through.IsZero() }); err != nil {
 		return err
 	}
 	wait := func(d time.Duration) bool {
@@ -236,7 +236,7 @@ func (a *chaosAuditor) finish(ctx context.Context) error {
 		return err
 	}
 	s, res, ended := a.run.site, &a.result, time.Now()
-	st, err := a.await(ctx, func(st relay.Status) bool { return st.Audit.Through.After(ended) })
+	st, err := a.await(ctx, func(st status.Status) bool { return st.Audit.Through.After(ended) })
 	if err != nil {
 		return err
 	}
@@ -256,7 +256,7 @@ func (a *chaosAuditor) finish(ctx context.Context) error {
 	if err := s.ExecMany(ctx, "SET sql_log_bin = 0; "+fmt.Sprintf(extraRow, "state", "'canary'", "Hidden")); err != nil {
 		return err
 	}
-	_, err = a.await(ctx, func(now relay.Status) bool { return now.Audit.Missing > st.Audit.Missing })
+	_, err = a.await(ctx, func(now status.Status) bool { return now.Audit.Missing > st.Audit.Missing })
 	res.Canary = time.Since(hidden)
 	return err
 }

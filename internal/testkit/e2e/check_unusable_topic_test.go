@@ -8,9 +8,9 @@ import (
 
 	"outbox-relay/internal/app/preflight"
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 // expectCheck runs check, and compares the states of the items about the misspelled topic and about invalid topics.
@@ -102,7 +102,7 @@ func stalledSnapshot(t *testing.T) (markSite, *e2e.Relay, problem.Problem) {
 	s.add("oder", "a", "b")
 	r := s.start("action: mark")
 	waitWaiting(t, s.Site, r, "oder", 2)
-	waitStatus(t, r, "the snapshot has been read", func(st relay.Status) bool { return st.Snapshot == nil })
+	waitStatus(t, r, "the snapshot has been read", func(st status.Status) bool { return st.Snapshot == nil })
 	s.add("oder", "newer")
 
 	stall := onlyProblem(t, r, problem.TopicStalled, "3 rows")
@@ -116,7 +116,7 @@ func stalledSnapshot(t *testing.T) (markSite, *e2e.Relay, problem.Problem) {
 // fixAll runs fix for each problem until none is left, and expects the rows of stalledSnapshot in Kafka.
 func (s markSite) fixAll(r *e2e.Relay) {
 	s.t.Helper()
-	waitStatus(s.t, r, "fix has resolved every problem", func(st relay.Status) bool {
+	waitStatus(s.t, r, "fix has resolved every problem", func(st status.Status) bool {
 		if len(st.Problems) > 0 { // the id changes if the problem gains rows, in which case the next attempt has the new id
 			_, _ = r.Command(testContext(s.t), "fix", st.Problems[0].ID, "--yes")
 		}

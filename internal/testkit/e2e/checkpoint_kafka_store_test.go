@@ -9,9 +9,9 @@ import (
 
 	"github.com/IBM/sarama"
 
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 	"outbox-relay/relay/relaytest"
 )
 
@@ -47,10 +47,10 @@ func checkpointTopicOf(s *e2e.Site) string { return "outbox-relay." + s.Name + "
 
 func waitCheckpointLost(t *testing.T, r *e2e.Relay) {
 	t.Helper()
-	waitStatus(t, r, "the relay halts", func(relay.Status) bool {
+	waitStatus(t, r, "the relay halts", func(status.Status) bool {
 		return strings.Contains(r.Log(), "checkpoint_lost")
 	})
-	waitStatus(t, r, "the relay is not ready", func(st relay.Status) bool { return !st.Ready })
+	waitStatus(t, r, "the relay is not ready", func(st status.Status) bool { return !st.Ready })
 }
 
 // Kafka 2.8 runs with ZooKeeper and without transactions v2. The scenarios disturb one broker in turn.
@@ -88,7 +88,7 @@ func timeOutTransaction(t *testing.T, k *sandbox.Kafka) {
 	r := start(t, s, e2e.RelayOptions{Args: []string{"--no-standby"}})
 	waitActive(t, r)
 	insert(t, s, three...)
-	waitStatus(t, r, "the transaction has timed out", func(st relay.Status) bool { return st.Sink.OldestSeconds > 3 })
+	waitStatus(t, r, "the transaction has timed out", func(st status.Status) bool { return st.Sink.OldestSeconds > 3 })
 	for _, topic := range s.Topics() {
 		if err := s.CreateTopic(testContext(t), topic); err != nil {
 			t.Fatal(err)
@@ -190,7 +190,7 @@ func TestDeletedCheckpointTopicIsRecreatedByTheStore(t *testing.T) {
 	publish := func(total int) {
 		t.Helper()
 		insert(t, s, three...)
-		waitStatus(t, r, "the rows are committed", func(relay.Status) bool {
+		waitStatus(t, r, "the rows are committed", func(status.Status) bool {
 			got, _ := deliveries(t, s)
 			return got["a"]+got["b"]+got["c"] >= total
 		})
@@ -199,7 +199,7 @@ func TestDeletedCheckpointTopicIsRecreatedByTheStore(t *testing.T) {
 	withKafkaAdmin(t, sandbox.SharedKafka(t), func(admin sarama.ClusterAdmin) error {
 		return admin.DeleteTopic(checkpointTopicOf(s))
 	})
-	waitStatus(t, r, "the checkpoint is gone", func(relay.Status) bool { _, err := r.Checkpoint(); return err != nil })
+	waitStatus(t, r, "the checkpoint is gone", func(status.Status) bool { _, err := r.Checkpoint(); return err != nil })
 	publish(6)
 	stop(t, r)
 	insert(t, s, three...)

@@ -4,9 +4,9 @@ import (
 	"testing"
 	"time"
 
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 	"outbox-relay/relay/relaytest"
 )
 
@@ -66,7 +66,7 @@ func TestAFrozenRelayIsReplacedFromAnotherHost(t *testing.T) {
 	t.Logf("taking over from a frozen relay took %v", time.Since(begin))
 	waitMarked(t, s, two)
 	one.Thaw()
-	waitStatus(t, one, "the first one stands by", func(st relay.Status) bool { return st.Role == relay.RoleStandby && st.Ready })
+	waitStatus(t, one, "the first one stands by", func(st status.Status) bool { return st.Role == status.RoleStandby && st.Ready })
 	waitMarked(t, s, two)
 
 	two.Kill()

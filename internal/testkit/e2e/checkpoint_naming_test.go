@@ -10,9 +10,9 @@ import (
 	"testing"
 
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 func expectWords(t *testing.T, p problem.Problem, words ...string) {
@@ -200,7 +200,7 @@ func TestARestoredServerIsNamedWithTheNextSafeID(t *testing.T) {
 
 	s.moveTo(restored, skipGap)
 	var p problem.Problem
-	waitStatus(t, s.relay, "it publishes, and names the restore", func(st relay.Status) bool {
+	waitStatus(t, s.relay, "it publishes, and names the restore", func(st status.Status) bool {
 		for _, p = range st.Problems {
 			if p.Code == problem.ServerRestored {
 				return st.Ready
@@ -216,7 +216,7 @@ func TestResetAfterAMoveDoesNotWarnOfTheNextRun(t *testing.T) {
 	t.Parallel()
 	s := site(t, e2e.SiteOptions{MySQLStore: true})
 	r := start(t, s, e2e.RelayOptions{Args: []string{"--set=checkpoint.store=file"}})
-	waitStatus(t, r, "it has caught up", func(st relay.Status) bool { return st.CaughtUp })
+	waitStatus(t, r, "it has caught up", func(st status.Status) bool { return st.CaughtUp })
 	stop(t, r)
 	commandSays(t, r, 0, "", "checkpoint", "move", "--from", "checkpoint.store=file")
 	out, err := r.Command(testContext(t), "checkpoint", "reset", "--set", "checkpoint.store=file")

@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/checklist"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 // The tests of moves, migrations and renames run under the checklist's delayed delete. With its full retention, all
@@ -86,7 +86,7 @@ func (s *auditSite) endDelay(tables ...string) {
 	reload(s.t, s.relay, strings.ReplaceAll(configOf(s.t, s.relay), waitingRule, dueRule), true)
 
 	for _, table := range tables {
-		var last relay.Status
+		var last status.Status
 		emptied := sandbox.Within(2*time.Minute, func() bool {
 			last, _ = s.relay.Status(s.t.Context())
 			return s.value("SELECT COUNT(*) FROM "+table) == "0"

@@ -9,10 +9,10 @@ import (
 	"github.com/IBM/sarama"
 
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/checklist"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 const runningDeletes = "SELECT COUNT(*) FROM information_schema.processlist WHERE user = DATABASE() " +
@@ -50,7 +50,7 @@ func TestTheChecklistsCleanupDeletesNoRowThatKafkaHasLost(t *testing.T) {
 
 			s.recreateTopic()
 			s.add("order", "later")
-			waitStatus(t, s.relay, "a possible loss", func(st relay.Status) bool { return len(st.PossibleLosses) > 0 })
+			waitStatus(t, s.relay, "a possible loss", func(st status.Status) bool { return len(st.PossibleLosses) > 0 })
 			s.keeps("lost,later", time.Second) // a statement from before the loss may still be on its way
 			s.await(runningDeletes, "0")
 			release()
@@ -201,7 +201,7 @@ func TestTheReturnOfARetiredTopicIsQuiet(t *testing.T) {
 	s.createOrders()
 	s.run("payment", checklist.Cleanup(2*time.Second))
 	s.add("order", "last")
-	waitStatus(t, s.relay, "a possible loss, or no rows", func(st relay.Status) bool {
+	waitStatus(t, s.relay, "a possible loss, or no rows", func(st status.Status) bool {
 		return len(st.PossibleLosses) > 0 || s.value(keptKeys) == ""
 	})
 	s.expect(keptKeys, "")
@@ -224,7 +224,7 @@ func TestBinlogsCanBePurgedWhileRowsWait(t *testing.T) {
 			s.audited()
 
 			if name == "paused" {
-				waitStatus(t, s.relay, "the cleanup's file", func(st relay.Status) bool { return st.Cleanup.BinlogFile != "" })
+				waitStatus(t, s.relay, "the cleanup's file", func(st status.Status) bool { return st.Cleanup.BinlogFile != "" })
 				expectCommand(t, s.relay, 0, "pause the relay first", "status")
 				s.command(s.relay, "pause")
 			}
@@ -256,7 +256,7 @@ func TestTheRowsOfASnapshotWithAConditionAreDeleted(t *testing.T) {
 	s.First = "snapshot"
 	s.run()
 
-	waitStatus(t, s.relay, "listed rows, or none", func(st relay.Status) bool {
+	waitStatus(t, s.relay, "listed rows, or none", func(st status.Status) bool {
 		return len(st.Problems) > 0 && st.Problems[0].Code == problem.RowsPending || s.value(keptKeys) == ""
 	})
 	s.expect(keptKeys, "")

@@ -10,9 +10,9 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 const (
@@ -52,7 +52,7 @@ func TestSnapshotRowsAreDeletedOnlyAfterTheyAreReadBack(t *testing.T) {
 	s.addUnlogged("b")
 	s.First = "snapshot"
 	s.run(auditWaits)
-	waitStatus(t, s.relay, "the snapshot has ended", func(st relay.Status) bool {
+	waitStatus(t, s.relay, "the snapshot has ended", func(st status.Status) bool {
 		return st.CaughtUp && st.Snapshot == nil
 	})
 	s.keeps("a,b", 2*time.Second)

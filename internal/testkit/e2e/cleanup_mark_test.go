@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 	"outbox-relay/relay/relaytest"
 )
 
@@ -117,7 +117,7 @@ func (s markSite) await(query, want string) {
 
 func (s markSite) awaitWarning(r *e2e.Relay, text string) {
 	s.t.Helper()
-	waitStatus(s.t, r, "a ready relay that warns: "+text, func(st relay.Status) bool {
+	waitStatus(s.t, r, "a ready relay that warns: "+text, func(st status.Status) bool {
 		return st.Ready && strings.Contains(fmt.Sprint(st.Warnings), text)
 	})
 }
@@ -229,7 +229,7 @@ func TestMarkWaitsForKafka(t *testing.T) {
 		s.add("order", "a")
 		s.await(rowStatuses, "a=PUBLISHED")
 		s.add("absent", "b")
-		waitStatus(t, r, "a stalled topic", func(st relay.Status) bool { return len(st.Sink.Stalled) > 0 })
+		waitStatus(t, r, "a stalled topic", func(st status.Status) bool { return len(st.Sink.Stalled) > 0 })
 		s.add("absent", "c")
 		stop(t, r)
 		s.expect(rowStatuses, "a=PUBLISHED b=PENDING c=PENDING")
@@ -285,8 +285,8 @@ func TestMarkOperatorsSkipAsFailed(t *testing.T) {
 		insert(t, s.Site, e2e.Row{Kind: "order", Key: "a"}, e2e.Row{Kind: e2e.PoisonKind, Key: "b"},
 			e2e.Row{Kind: "order", Key: "c"})
 		r := s.start("action: mark")
-		var halt *relay.HaltStatus
-		waitStatus(t, r, "a halt", func(st relay.Status) bool {
+		var halt *status.Halt
+		waitStatus(t, r, "a halt", func(st status.Status) bool {
 			halt = st.Halt
 			return halt != nil
 		})
@@ -303,7 +303,7 @@ func TestMarkSnapshotAcrossOutageAndCrash(t *testing.T) {
 		where := []string{"--set", "tables[0].snapshot.where=aggregate_type <> 'payment'"}
 		s.deny()
 		r := s.start("action: delete", where...)
-		waitStatus(t, r, "the snapshot waits", func(st relay.Status) bool {
+		waitStatus(t, r, "the snapshot waits", func(st status.Status) bool {
 			return strings.Contains(fmt.Sprint(st.Sink.Stalled), "to be marked")
 		})
 		r.Kill()
@@ -399,7 +399,7 @@ func TestMarkOnPrimaryAcrossFailover(t *testing.T) {
 	s.add("order", "e")
 	s.await(rowStatuses, "e=PUBLISHED") // first, because marking waits during a stall
 	s.add("absent", "f")
-	waitStatus(t, r, "the topic stalls", func(st relay.Status) bool { return st.Stall != nil })
+	waitStatus(t, r, "the topic stalls", func(st status.Status) bool { return st.Stall != nil })
 	stop(t, r)
 	s.expect(rowStatuses, "e=PUBLISHED f=PENDING")
 }

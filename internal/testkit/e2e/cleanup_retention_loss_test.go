@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
-	"outbox-relay/relay"
 )
 
 func TestRetentionKeepsTheOnlyCopyDuringALossInKafka(t *testing.T) {
@@ -21,8 +21,8 @@ func TestRetentionKeepsTheOnlyCopyDuringALossInKafka(t *testing.T) {
 	s.createKind("order", 1)
 	s.add("order", "later")
 	s.awaitAllPublished()
-	var losses []relay.PossibleLoss
-	waitStatus(t, r, "a possible loss", func(st relay.Status) bool {
+	var losses []status.PossibleLoss
+	waitStatus(t, r, "a possible loss", func(st status.Status) bool {
 		losses = st.PossibleLosses
 		return len(losses) > 0
 	})
@@ -77,7 +77,7 @@ func TestRowsOfAQuietTopicThatIsRecreatedAreKept(t *testing.T) {
 			if c.stop {
 				run(c.afterPublish)
 			}
-			waitStatus(t, s.relay, "a possible loss, or no rows", func(st relay.Status) bool {
+			waitStatus(t, s.relay, "a possible loss, or no rows", func(st status.Status) bool {
 				return len(st.PossibleLosses) > 0 || s.value(keptKeys) == ""
 			})
 			s.keeps("a,b", 2*time.Second)

@@ -8,11 +8,11 @@ import (
 	"testing"
 	"time"
 
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 var largeRows = flag.Int("large-rows", 0, "sent rows in the larger table of TestLargeTableBenchmark")
@@ -91,7 +91,7 @@ func measureFirstStart(t *testing.T, rows int) (first time.Duration) {
 	app.during(t, "first start", func() {
 		took := sandbox.Stopwatch()
 		s.relay = start(t, s.Site, s.options)
-		waitStatus(t, s.relay, "it has published", func(st relay.Status) bool { return !st.LastAckedAt.IsZero() })
+		waitStatus(t, s.relay, "it has published", func(st status.Status) bool { return !st.LastAckedAt.IsZero() })
 		first = took()
 		awaitEndOfSnapshot(t, s.relay)
 	})

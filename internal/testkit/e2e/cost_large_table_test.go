@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 // largeTable describes the table "big": a history that an old worker has sent, and five unsent rows.
@@ -121,7 +121,7 @@ func (s *largeSite) awaitUnsent() {
 
 func awaitEndOfSnapshot(t *testing.T, r *e2e.Relay) {
 	t.Helper()
-	waitStatus(t, r, "the snapshot has ended", func(st relay.Status) bool {
+	waitStatus(t, r, "the snapshot has ended", func(st status.Status) bool {
 		return st.CaughtUp && st.Snapshot == nil && st.Sink.InFlightRecords == 0
 	})
 }
@@ -146,7 +146,7 @@ func (s *largeSite) hideARow() {
 	s.exec("FLUSH BINARY LOGS")
 	sandbox.Require(s.t, s.server.PurgeAllBut(s.t.Context(), 1))
 	s.relay = start(s.t, s.Site, s.options)
-	waitStatus(s.t, s.relay, "it halts", func(st relay.Status) bool { return st.Halt != nil })
+	waitStatus(s.t, s.relay, "it halts", func(st status.Status) bool { return st.Halt != nil })
 }
 
 // maxExamined is the bound on the rows of one statement.

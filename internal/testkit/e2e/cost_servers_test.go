@@ -6,10 +6,10 @@ import (
 	"testing"
 	"time"
 
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/checklist"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 // loggedSite is a site at the relay's default intervals, on a server of its own that logs each statement.
@@ -26,7 +26,7 @@ func newLoggedSite(t *testing.T, o e2e.SiteOptions) loggedSite {
 func (s loggedSite) start(rule string) *e2e.Relay {
 	args := []string{"--set=source.heartbeat=5s", "--set=audit.enabled=true"}
 	r := start(s.t, s.Site, e2e.RelayOptions{OnlyOrders: true, RuleConfig: rule, Args: args})
-	waitStatus(s.t, r, "ready", func(st relay.Status) bool { return st.Ready })
+	waitStatus(s.t, r, "ready", func(st status.Status) bool { return st.Ready })
 	return r
 }
 
@@ -65,7 +65,7 @@ func TestAnIdlePairIsALightGuest(t *testing.T) {
 			rule := checklist.RuleConfig(checklist.Retention)
 			leader := s.start(rule)
 			s.start(rule)
-			waitStatus(t, leader, "the first audit pass", func(st relay.Status) bool { return st.Audit.Verified })
+			waitStatus(t, leader, "the first audit pass", func(st status.Status) bool { return st.Audit.Verified })
 			const period = 5 * time.Minute // the longest of the relay's timers
 			before := kafka.Broker(1).Proxy().Stats().Accepted
 			s.record(func() { time.Sleep(period) })
@@ -86,7 +86,7 @@ func TestATrickleOfRowsCostsTheServerLittle(t *testing.T) {
 	s := newLoggedSite(t, e2e.SiteOptions{MySQLStore: true})
 	r := s.start(checklist.RuleConfig(checklist.Retention))
 	s.add("order", "first")
-	saved := func(st relay.Status) bool {
+	saved := func(st status.Status) bool {
 		return !st.LastAckedAt.IsZero() && st.Checkpoint.SavedAt.After(st.LastAckedAt) && !st.Audit.Since.IsZero()
 	}
 	waitStatus(t, r, "the first row is saved", saved)

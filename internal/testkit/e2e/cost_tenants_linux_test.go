@@ -12,10 +12,10 @@ import (
 	"time"
 
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/checklist"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 	"outbox-relay/relay/relaytest"
 )
 
@@ -70,7 +70,7 @@ http: {address: "127.0.0.1:0"}
 tables: [{table: "tenant_%%.outbox_events", topic: %[5]s, after_publish: {%s}}]
 `, s.runs, s.server.Addr(), mode, k.Addrs()[0], topic, cleanup)
 	r = start(s.t, s.Site, e2e.RelayOptions{Config: config, Args: args})
-	waitStatus(s.t, r, "caught up", func(st relay.Status) bool {
+	waitStatus(s.t, r, "caught up", func(st status.Status) bool {
 		return st.Ready && st.CaughtUp && !st.Audit.Since.IsZero()
 	})
 	return r, topic
@@ -129,7 +129,7 @@ checkpoint: {store: mysql, table: relay_many.state}
 http: {address: "127.0.0.1:0"}
 tables: [{table: "%s.t%%", preset: none, topic: %s, key: "{k}", value: "{k}"}]
 `, m.Addr(), k.Addrs()[0], s.Database(), topic)})
-	waitStatus(t, r, "the warning", func(st relay.Status) bool {
+	waitStatus(t, r, "the warning", func(st status.Status) bool {
 		return st.Ready && slices.ContainsFunc(st.Problems, func(p problem.Problem) bool {
 			return p.Reason == "too_many_tables" && !p.Blocks
 		})

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 	"outbox-relay/relay/relaytest"
 )
 
@@ -88,7 +88,7 @@ func crashes(ctx context.Context, s *Site, o CrashOptions, load *Running) error 
 			return err
 		}
 		if kill%5 == 0 && !o.Servers { // on a busy machine, all lifetimes can end during the start
-			published := func(st relay.Status) bool { return !st.LastAckedAt.IsZero() }
+			published := func(st status.Status) bool { return !st.LastAckedAt.IsZero() }
 			if err := r.WaitStatus(ctx, "it has published", published); err != nil {
 				return fmt.Errorf("relay %d: %w", kill, err)
 			}

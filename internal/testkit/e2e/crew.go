@@ -9,7 +9,7 @@ import (
 	"syscall"
 	"time"
 
-	status "outbox-relay/relay"
+	"outbox-relay/internal/status"
 )
 
 // crew keeps the relay processes of a campaign: one that acts, and one on standby where that is wanted. A relay that ends and was not

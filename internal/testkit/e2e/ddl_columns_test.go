@@ -3,8 +3,8 @@ package e2e_test
 import (
 	"testing"
 
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
-	"outbox-relay/relay"
 	"outbox-relay/relay/relaytest"
 )
 
@@ -42,7 +42,7 @@ func TestAlteringTheOutboxWithoutNamesInTheBinlog(t *testing.T) {
 	}
 	stopLoadAfter(t, load, 50)
 	waitMarked(t, s, r)
-	waitStatus(t, r, "ready", func(st relay.Status) bool { return st.Ready && st.Halted == "" })
+	waitStatus(t, r, "ready", func(st status.Status) bool { return st.Ready && st.Halted == "" })
 	stop(t, r)
 	t.Log(judge(t, s, relaytest.Options{Restarts: len(alters) / 2}))
 }

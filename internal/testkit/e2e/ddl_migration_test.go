@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 	"outbox-relay/relay/relaytest"
 )
 
@@ -30,7 +30,7 @@ func waitWithoutHalt(t *testing.T, s *e2e.Site, r *e2e.Relay) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	waitStatus(t, r, "it has caught up", func(st relay.Status) bool {
+	waitStatus(t, r, "it has caught up", func(st status.Status) bool {
 		if st.Halted != "" {
 			t.Fatalf("the relay halted: %s", st.Halted)
 		}

@@ -12,12 +12,12 @@ import (
 
 	"github.com/go-sql-driver/mysql"
 
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/testkit/checklist"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 var tableMigrations = flag.Int("table-migrations", 60, "migrations in TestRandomMigrationsOfATableThatTheRelayWrites")
@@ -34,7 +34,7 @@ func TestRandomMigrationsOfATableThatTheRelayWrites(t *testing.T) {
 				s.options.RuleConfig = ", after_publish: {action: mark, retention: 2s}"
 			}
 			s.run()
-			waitStatus(t, s.relay, "it has caught up", func(st relay.Status) bool { return st.CaughtUp })
+			waitStatus(t, s.relay, "it has caught up", func(st status.Status) bool { return st.CaughtUp })
 			unseen := map[string]bool{}
 			func() {
 				defer async.Start(t.Context(), func(ctx context.Context) { s.keepInserting(ctx, unseen) })()

@@ -8,9 +8,9 @@ import (
 
 	"github.com/go-sql-driver/mysql"
 
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 	"outbox-relay/relay/relaytest"
 )
 
@@ -64,7 +64,7 @@ func TestForeignStatementsPassUnnoticed(t *testing.T) {
 	}
 	stopLoadAfter(t, load, 50)
 	waitMarked(t, s, r)
-	waitStatus(t, r, "ready", func(st relay.Status) bool { return st.Ready && st.Halted == "" })
+	waitStatus(t, r, "ready", func(st status.Status) bool { return st.Ready && st.Halted == "" })
 	if more := r.Log()[quiet:]; more != "" {
 		t.Errorf("the relay logged:\n%s", more)
 	}

@@ -13,10 +13,10 @@ import (
 	"time"
 
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/checklist"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 var (
@@ -134,7 +134,7 @@ func TestABadDeploySurvivesKills(t *testing.T) {
 
 		for kill := range *deployKills {
 			standby := start(t, s.Site, s.options)
-			waitStatus(t, standby, "it stands by", func(st relay.Status) bool { return st.Role == relay.RoleStandby })
+			waitStatus(t, standby, "it stands by", func(st status.Status) bool { return st.Role == status.RoleStandby })
 			// So each kill meets a fix with work to do.
 			s.correctFirst((kill + 1) * 2 * *deployRows / *deployKills)
 
@@ -145,7 +145,7 @@ func TestABadDeploySurvivesKills(t *testing.T) {
 			} else {
 				s.relay = standby
 			}
-			waitStatus(t, s.relay, "it halts or is done", func(st relay.Status) bool { return st.Halt != nil || st.CaughtUp })
+			waitStatus(t, s.relay, "it halts or is done", func(st status.Status) bool { return st.Halt != nil || st.CaughtUp })
 		}
 
 		s.fix(0, "", "--yes")
@@ -178,7 +178,7 @@ func (s deploySite) killDuringFix(random *rand.Rand, killsRelay bool) (victims s
 		time.Sleep(2 * time.Millisecond)
 	}
 	if random.IntN(4) > 0 { // otherwise it is mostly killed before its first record
-		_ = s.relay.WaitStatus(ctx, "it publishes", func(st relay.Status) bool {
+		_ = s.relay.WaitStatus(ctx, "it publishes", func(st status.Status) bool {
 			return st.Halt != nil || st.Sink.InFlightRecords > 0
 		})
 	}

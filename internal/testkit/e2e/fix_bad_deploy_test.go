@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/checklist"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 // After a restart, the relay leaves out the rows of the topics that were flowing. An INSERT does not show that its
@@ -39,7 +39,7 @@ func TestACrashDuringAStallLosesNoRowWhoseTopicWasCorrected(t *testing.T) {
 
 	sandbox.Require(t, s.CreateTopic(testContext(t), topic))
 	r = s.start("action: mark")
-	waitStatus(t, r, "it has met the rows again", func(st relay.Status) bool { return st.Halt != nil || st.CaughtUp })
+	waitStatus(t, r, "it has met the rows again", func(st status.Status) bool { return st.Halt != nil || st.CaughtUp })
 	if st, err := r.Status(t.Context()); err != nil || st.Halt == nil {
 		t.Fatalf("the relay has passed rows that Kafka lacks: %v", err)
 	}
@@ -116,7 +116,7 @@ func TestFixNamesTheLimitThatEndsAllLargeRows(t *testing.T) {
 	setLimit(t, s.kafka, s.topic, 3000)
 	s.exec("ALTER TABLE plain_1 MODIFY v MEDIUMTEXT")
 	s.exec(largeRow("b") + "INSERT INTO plain_1 (k, v) VALUES ('k', REPEAT('c', 2500000))")
-	waitStatus(t, s.relay, "it halts", func(st relay.Status) bool { return st.Halt != nil && st.Halt.ID == "3" })
+	waitStatus(t, s.relay, "it halts", func(st status.Status) bool { return st.Halt != nil && st.Halt.ID == "3" })
 
 	text := s.fix(exitOpen, "max.message.bytes=3145728", s.listed(problem.PoisonRow).ID, "--yes")
 	if !strings.Contains(text, "--give-up --all") {

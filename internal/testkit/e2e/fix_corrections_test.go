@@ -8,9 +8,9 @@ import (
 	"testing"
 
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 // shownCommand returns the arguments of the first step on the screen whose text has some words.
@@ -32,7 +32,7 @@ func shownCommand(t *testing.T, p problem.Problem, words string) []string {
 // expectCodes compares the problems that are listed now.
 func expectCodes(t *testing.T, r *e2e.Relay, want ...problem.Code) {
 	t.Helper()
-	waitStatus(t, r, "it responds", func(st relay.Status) bool {
+	waitStatus(t, r, "it responds", func(st status.Status) bool {
 		if !slices.EqualFunc(st.Problems, want, func(p problem.Problem, c problem.Code) bool { return p.Code == c }) {
 			t.Fatalf("want %q, got %q", want, problem.Lines(st.Problems))
 		}
@@ -127,7 +127,7 @@ func TestACorrectedDeadLetterHidesNoEdit(t *testing.T) {
 	onlyProblem(t, r, problem.DeadLetters)
 
 	s.exec(`UPDATE orders_outbox SET payload = '"small"'`)
-	waitStatus(t, r, "only the delivered row is listed as changed", func(st relay.Status) bool {
+	waitStatus(t, r, "only the delivered row is listed as changed", func(st status.Status) bool {
 		return len(st.Problems) == 2 && slices.Equal(st.Problems[1].Rows.FirstIDs, []string{"1"})
 	})
 }

@@ -10,9 +10,9 @@ import (
 	"testing"
 
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 // The model in internal/readback/verify/life_test.go has the variants of these incidents.
@@ -168,7 +168,7 @@ func TestAParkedKeyKeepsItsOrderThroughManyDeadLetters(t *testing.T) {
 		t.Errorf("Kafka has %.5s", got)
 	}
 	s.await("SELECT COUNT(*) FROM plain_1 WHERE status <> 'PUBLISHED'", "1")
-	waitStatus(t, s.relay, "the key is released", func(st relay.Status) bool { return st.Sink.ParkedKeys == 0 })
+	waitStatus(t, s.relay, "the key is released", func(st status.Status) bool { return st.Sink.ParkedKeys == 0 })
 }
 
 func TestFixNamesASmallerRowWhoseDeadLetterFitsAfterAll(t *testing.T) {

@@ -14,10 +14,10 @@ import (
 	"github.com/IBM/sarama"
 
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/checklist"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 var incidentRows = flag.Int("incident-rows", 130, "bad rows in each incident of TestThreeIncidentsOnOneTable")
@@ -189,7 +189,7 @@ func TestFixEndsAStallWhileAnotherHoldsTheCheckpoint(t *testing.T) {
 	s.add("oder", "a", "b")
 	r := s.start("action: mark")
 	var stall problem.Problem
-	waitStatus(t, r, "both topics stall", func(st relay.Status) bool {
+	waitStatus(t, r, "both topics stall", func(st status.Status) bool {
 		for _, p := range st.Problems {
 			if p.Rows.Count == 2 {
 				stall = p

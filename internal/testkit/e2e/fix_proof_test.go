@@ -11,9 +11,9 @@ import (
 	"testing"
 
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 // The row "b" is the problem's. After a TRUNCATE, the row "c" takes its id.
@@ -128,7 +128,7 @@ func TestFixKeepsTheOrderOfALargeRowAndALaterOneWithoutAKey(t *testing.T) {
 	setLimit(t, s.kafka, s.topic, 3000)
 	s.exec("ALTER TABLE plain_1 MODIFY v TEXT")
 	s.write("BEGIN;" + fmt.Sprintf(plainRow, 1, noise[:8000]) + rowsOf("cDe") + "COMMIT")
-	waitStatus(t, s.relay, "it halts at the earlier row", func(st relay.Status) bool {
+	waitStatus(t, s.relay, "it halts at the earlier row", func(st status.Status) bool {
 		return st.Halt != nil && st.Halt.PoisonReason == "too_large"
 	})
 	s.write("UPDATE plain_1 SET v = 'b' WHERE LENGTH(v) > 1;" + correct)
@@ -181,7 +181,7 @@ func TestAProblemThatGainsRowsDoesNotFailTheRun(t *testing.T) {
 		}
 		sandbox.Require(t, cmd.Process.Signal(syscall.SIGSTOP))
 		s.write(fmt.Sprintf(lostRow, 1, "c"))
-		waitStatus(t, s.relay, "the loss grows", func(st relay.Status) bool { return st.PossibleLosses[0].ID != id })
+		waitStatus(t, s.relay, "the loss grows", func(st status.Status) bool { return st.PossibleLosses[0].ID != id })
 		sandbox.Require(t, cmd.Process.Signal(syscall.SIGCONT))
 		grown = true
 	}

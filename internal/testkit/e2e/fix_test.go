@@ -16,9 +16,9 @@ import (
 	"github.com/IBM/sarama"
 
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 var fixKills = flag.Int("fix-kills", 3, "how often TestFixSurvivesKills kills fix")
@@ -88,7 +88,7 @@ func (s *fixSite) whileStopped(m *sandbox.MySQL, statements string) problem.Prob
 
 func (s fixSite) listed(code problem.Code) (p problem.Problem) {
 	s.t.Helper()
-	waitStatus(s.t, s.relay, "the list has "+string(code), func(st relay.Status) bool {
+	waitStatus(s.t, s.relay, "the list has "+string(code), func(st status.Status) bool {
 		i := slices.IndexFunc(st.Problems, func(p problem.Problem) bool {
 			return p.Code == code && (code != problem.DeadLetters || p.Topic != "")
 		})
@@ -379,7 +379,7 @@ func TestUnknownRowsEndWithTheirRepair(t *testing.T) {
 	stop(t, s.relay)
 	s.deleteRecords()
 	s.run()
-	s.awaitAudit("cannot check the row", func(a *relay.AuditStatus) bool { return a.Unknown > 0 })
+	s.awaitAudit("cannot check the row", func(a *status.Audit) bool { return a.Unknown > 0 })
 	s.fix(0, "is resolved", onlyProblem(t, s.relay, problem.PossibleLoss).ID, "--yes")
 	if st := s.audited(); len(st.Warnings)+len(st.Problems) > 0 || !slices.Contains(s.values(), "b") {
 		t.Errorf("Kafka has %q; warnings: %q", s.values(), st.Warnings)
@@ -396,7 +396,7 @@ func TestRowsOfExpiredDeadLettersStayListed(t *testing.T) {
 			dead := sandbox.SharedKafka(t).NewTopic(t, 1, nil)
 			s := newFixSite(t, e2e.SiteOptions{}, false, marks+", poison: {policy: dead_letter, topic: "+dead+"}")
 			s.exec(addPoison)
-			waitStatus(t, s.relay, "the dead letter is counted", func(st relay.Status) bool {
+			waitStatus(t, s.relay, "the dead letter is counted", func(st status.Status) bool {
 				return len(st.Problems) == 1 && len(st.Problems[0].Rows.FirstIDs) == 1
 			})
 			s.await("SELECT status FROM plain_1 WHERE id = 3", "FAILED")
@@ -424,7 +424,7 @@ func TestFixKeepsTheOrderOfAParkedKey(t *testing.T) {
 	s.exec("ALTER TABLE plain_1 MODIFY v TEXT")
 	s.exec(fmt.Sprintf(plainRow, 1, large) + fmt.Sprintf(plainRow, 1, "c") + fmt.Sprintf(plainRow, 1, "d"))
 	s.await("SELECT COUNT(*) FROM plain_1 WHERE status = 'FAILED'", "3")
-	waitStatus(t, s.relay, "the first step raises the topic's limit", func(st relay.Status) bool {
+	waitStatus(t, s.relay, "the first step raises the topic's limit", func(st status.Status) bool {
 		return len(st.Problems) > 0 && strings.Contains(st.Problems[0].Steps[0].Command, "max.message.bytes=1048576")
 	})
 	id := s.listed(problem.DeadLetters).ID
@@ -448,7 +448,7 @@ func TestFixEndsWhatTheAuditHasFoundOfAPurge(t *testing.T) {
 	s.relay = start(t, s.Site, s.options)
 	id := s.listed(problem.BinlogPurged).ID
 	s.command(s.relay, "skip", haltedAt(t, s.relay))
-	waitStatus(t, s.relay, "the audit finds the row", func(st relay.Status) bool { return len(st.PossibleLosses) == 2 })
+	waitStatus(t, s.relay, "the audit finds the row", func(st status.Status) bool { return len(st.PossibleLosses) == 2 })
 	s.audited()
 	s.fix(0, "is resolved", id, "--yes", "--nothing-deleted")
 	s.expectEnd("ab")
@@ -588,10 +588,10 @@ func TestFixTakesEachSourceInTurn(t *testing.T) {
 	t.Parallel()
 	s := newShards(t, 2, fmt.Sprintf("audit: {enabled: true, delay: %s}", *auditDelay))
 	r := startShards(t, s)
-	all := func(ok func(relay.Status) bool) func(relay.Overview) bool {
-		return func(v relay.Overview) bool { return ok(v.Sources[0]) && ok(v.Sources[1]) }
+	all := func(ok func(status.Status) bool) func(status.Overview) bool {
+		return func(v status.Overview) bool { return ok(v.Sources[0]) && ok(v.Sources[1]) }
 	}
-	waitOverview(t, r, "the audits have begun", all(func(st relay.Status) bool {
+	waitOverview(t, r, "the audits have begun", all(func(st status.Status) bool {
 		return st.Audit != nil && !st.Audit.Since.IsZero()
 	}))
 	for i := range 2 {
@@ -599,9 +599,9 @@ func TestFixTakesEachSourceInTurn(t *testing.T) {
 		sandbox.Require(t, s.Shard(i).Exec(t.Context(), "SET sql_log_bin = 0", `INSERT INTO app.orders_outbox
 (aggregate_type, aggregate_id, event_type, payload, idempotency_key) VALUES ('order', 'k', 'Lost', '{}', UUID())`))
 	}
-	waitOverview(t, r, "each has a loss", all(func(st relay.Status) bool { return len(st.PossibleLosses) == 1 }))
+	waitOverview(t, r, "each has a loss", all(func(st status.Status) bool { return len(st.PossibleLosses) == 1 }))
 	commandSays(t, r, 0, `"source":"shards-shard2"`, "fix", "--yes", "--json")
-	waitOverview(t, r, "the lists are empty", all(func(st relay.Status) bool { return len(st.Problems) == 0 }))
+	waitOverview(t, r, "the lists are empty", all(func(st status.Status) bool { return len(st.Problems) == 0 }))
 	if got := len(committedMessages(t, s.Topic)); got != 4 {
 		t.Errorf("Kafka has %d records of 4 rows", got)
 	}

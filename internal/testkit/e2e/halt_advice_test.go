@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"outbox-relay/binlog/event"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 // haltCase is one way to cause a halt and one piece of its advice.
@@ -243,7 +243,7 @@ var rowHalts = []haltCase{
 		d.told(`correct the case in the rule, add "from: latest" to it and reload`)
 		table := d.told(`inserted into "(\S+)",`)[1]
 		d.restart("tables[2].table="+table, "tables[2].from=latest")
-		waitStatus(d.t, d.r, "the row is published", func(relay.Status) bool {
+		waitStatus(d.t, d.r, "the row is published", func(status.Status) bool {
 			n, _ := deliveriesOf(d.t, d.Site, "shipped")
 			return n > 0
 		})
@@ -445,8 +445,8 @@ var settingHalts = []haltCase{
 			active := d.r
 			d.r, d.o.Checkpoint, d.repeats = nil, filepath.Join(d.t.TempDir(), "checkpoint"), true
 			d.restart("source.start=latest")
-			waitStatus(d.t, d.r, "a standby without a checkpoint", func(st relay.Status) bool {
-				return st.Cause == relay.CauseCheckpoint
+			waitStatus(d.t, d.r, "a standby without a checkpoint", func(st status.Status) bool {
+				return st.Cause == status.CauseCheckpoint
 			})
 			stop(d.t, active)
 			d.sql("during")

@@ -17,9 +17,9 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 	"outbox-relay/relay/relaytest"
 )
 
@@ -31,7 +31,7 @@ type haltDrill struct {
 	m    *sandbox.MySQL
 	r    *e2e.Relay
 	o    e2e.RelayOptions
-	halt relay.HaltStatus
+	halt status.Halt
 	text string // the whole message of halt
 	// gtids are the transactions that the halt must name; empty if the drill does not know them.
 	gtids string
@@ -96,7 +96,7 @@ func (d *haltDrill) mustHaltAt(write func()) {
 func (d *haltDrill) awaitHalt(reason string) {
 	d.t.Helper()
 	var problems []problem.Problem
-	waitStatus(d.t, d.r, "the halt "+reason, func(st relay.Status) bool {
+	waitStatus(d.t, d.r, "the halt "+reason, func(st status.Status) bool {
 		if st.Halt != nil {
 			d.halt, d.text, problems = *st.Halt, st.Halted, st.Problems
 		}
@@ -190,11 +190,11 @@ func (d *haltDrill) runStatements() {
 }
 
 // catchUp waits until the relay is ready and has published a new row.
-func (d *haltDrill) catchUp(key string) (st relay.Status) {
+func (d *haltDrill) catchUp(key string) (st status.Status) {
 	d.t.Helper()
-	waitStatus(d.t, d.r, "the relay is ready", func(now relay.Status) bool { return now.Ready })
+	waitStatus(d.t, d.r, "the relay is ready", func(now status.Status) bool { return now.Ready })
 	d.sql(key)
-	waitStatus(d.t, d.r, "the row "+key+" is published", func(now relay.Status) bool {
+	waitStatus(d.t, d.r, "the row "+key+" is published", func(now status.Status) bool {
 		if st = now; st.Halt != nil {
 			d.t.Fatalf("the advice led to another halt: %s", st.Halted)
 		}
@@ -211,7 +211,7 @@ func (d *haltDrill) catchUp(key string) (st relay.Status) {
 
 // missingRows returns the keys of the rows of orders_outbox that are not in Kafka. Each must be the row that the halt
 // names, or lie in one of the losses. All were committed before the time committed.
-func (d *haltDrill) missingRows(losses []relay.PossibleLoss, committed time.Time) (missing []string) {
+func (d *haltDrill) missingRows(losses []status.PossibleLoss, committed time.Time) (missing []string) {
 	d.t.Helper()
 	delivered, _ := deliveries(d.t, d.Site)
 	rows, err := d.DB.Query("SELECT id, IFNULL(aggregate_id, ''), FLOOR(UNIX_TIMESTAMP(created_at)) FROM orders_outbox")
@@ -224,7 +224,7 @@ func (d *haltDrill) missingRows(losses []relay.PossibleLoss, committed time.Time
 			continue
 		}
 		missing = append(missing, key)
-		covers := func(l relay.PossibleLoss) bool {
+		covers := func(l status.PossibleLoss) bool {
 			return !l.From.After(committed) && !l.EndedBefore(time.Unix(created, 0))
 		}
 		named := id == d.halt.ID || d.halt.ID == "" && strings.Contains(d.halt.Position, "#")

@@ -9,9 +9,9 @@ import (
 
 	"github.com/IBM/sarama"
 
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 	"outbox-relay/relay/relaytest"
 )
 
@@ -19,7 +19,7 @@ import (
 func waitHalted(t *testing.T, r *e2e.Relay, parts ...string) {
 	t.Helper()
 	var halted, cause string
-	waitStatus(t, r, "halted", func(st relay.Status) bool {
+	waitStatus(t, r, "halted", func(st status.Status) bool {
 		if halted = st.Halted; st.Halt != nil {
 			cause = st.Halt.Message
 		}

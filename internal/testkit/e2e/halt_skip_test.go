@@ -6,9 +6,9 @@ import (
 	"strings"
 	"testing"
 
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 	"outbox-relay/relay/relaytest"
 )
 
@@ -34,8 +34,8 @@ func printedSkip(t *testing.T, message string) []string {
 // awaitPrintedSkip waits for a halt and returns the arguments of its command.
 func awaitPrintedSkip(t *testing.T, r *e2e.Relay, reason string) []string {
 	t.Helper()
-	var last relay.Status
-	waitStatus(t, r, "halted", func(st relay.Status) bool {
+	var last status.Status
+	waitStatus(t, r, "halted", func(st status.Status) bool {
 		last = st
 		return st.Halted != ""
 	})
@@ -124,7 +124,7 @@ func TestSkipOfARowThatTheBrokerRejects(t *testing.T) {
 			expectCommand(t, r, 0, "skipped", skip...)
 			r.Kill()
 			r = start(t, s, e2e.RelayOptions{})
-			waitStatus(t, r, "paused", func(st relay.Status) bool { return st.Cause == relay.CausePaused })
+			waitStatus(t, r, "paused", func(st status.Status) bool { return st.Cause == status.CausePaused })
 			if got := checkpointOf(t, r).Skips; len(got) != 1 || got[0].CommitMicros == 0 || len(got[0].ID) == 0 {
 				t.Errorf("the stored skips are %+v", got)
 			}

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/sandbox"
-	status "outbox-relay/relay"
 	"outbox-relay/relay/relaytest"
 )
 

@@ -18,6 +18,9 @@ import (
 	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/lease"
 	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/poison"
+	"outbox-relay/internal/sink"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/relay"
@@ -32,13 +35,13 @@ type inprocess struct {
 	// openStore opens the checkpoint store; nil means the site's file.
 	openStore func() (checkpoint.Store, error)
 	// wrapSink makes the sink from a way to open real ones; nil means a single real one.
-	wrapSink func(h relay.SinkHooks, open openSink) (relay.Sink, error)
+	wrapSink func(h sink.Hooks, open openSink) (sink.Sink, error)
 	// gates hold back the requests of the real sinks, in the order in which they are opened.
 	gates []*gate
 	drain time.Duration
 }
 
-type openSink func(relay.SinkHooks) (relay.Sink, error)
+type openSink func(sink.Hooks) (sink.Sink, error)
 
 // gate holds back requests to Kafka while it is shut, as a broker that does not answer would.
 type gate struct{ shut atomic.Bool }
@@ -86,7 +89,7 @@ func (p *inprocess) start(t *testing.T) *running {
 		Name: p.site.Name, Instance: "in process", Tables: tables, Router: routes, OpenStore: openStore,
 		Lease:         lease.New(lease.Options{Login: login, Addresses: []string{p.source}, Name: p.site.Name, Logger: log}),
 		FirstPosition: func(context.Context) (*gtid.Set, error) { return first, nil },
-		OpenSource: func(start *gtid.Set, hooks relay.SourceHooks, reg prometheus.Registerer) (relay.Source, error) {
+		OpenSource: func(start *gtid.Set, hooks binlog.Hooks, reg prometheus.Registerer) (binlog.TransactionReader, error) {
 			return binlog.New(binlog.Options{
 				Name: p.site.Name, Login: login, Addresses: []string{p.source}, Start: start, Heartbeat: time.Second, Memory: 1 << 20, RowLimit: 1 << 20,
 				Tables: []catalog.TableName{
@@ -108,10 +111,10 @@ func (p *inprocess) start(t *testing.T) *running {
 	return run
 }
 
-func (p *inprocess) openSink(t *testing.T, log *slog.Logger) func(relay.SinkHooks, prometheus.Registerer) (relay.Sink, error) {
-	return func(h relay.SinkHooks, _ prometheus.Registerer) (relay.Sink, error) {
+func (p *inprocess) openSink(t *testing.T, log *slog.Logger) func(sink.Hooks, prometheus.Registerer) (sink.Sink, error) {
+	return func(h sink.Hooks, _ prometheus.Registerer) (sink.Sink, error) {
 		opened := 0
-		open := func(h relay.SinkHooks) (relay.Sink, error) {
+		open := func(h sink.Hooks) (sink.Sink, error) {
 			allowed := h.Allowed
 			if opened < len(p.gates) {
 				g := p.gates[opened]
@@ -146,7 +149,7 @@ func (r *running) stop(t *testing.T) {
 }
 
 // wait polls the status, which has no event to wait on.
-func (r *running) wait(t *testing.T, what string, ok func(relay.Status) bool) {
+func (r *running) wait(t *testing.T, what string, ok func(status.Status) bool) {
 	t.Helper()
 	if sandbox.Poll(testContext(t), func() (bool, error) { return ok(r.Status()), nil }) != nil {
 		t.Fatalf("still not: %s; %+v", what, r.Status())
@@ -160,21 +163,21 @@ func (r *running) waitSaved(t *testing.T, s *e2e.Site) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r.wait(t, "the checkpoint contains "+executed.String(), func(st relay.Status) bool {
+	r.wait(t, "the checkpoint contains "+executed.String(), func(st status.Status) bool {
 		saved, err := gtid.ParseSet(st.Checkpoint.GTIDSet)
 		return err == nil && saved.ContainsSet(executed)
 	})
 }
 
-// realSink is a publisher.Publisher as a relay.Sink.
+// realSink is a publisher.Publisher as a sink.Sink.
 type realSink struct{ *publisher.Publisher }
 
-func (s realSink) Stats() relay.SinkStats {
+func (s realSink) Stats() sink.Stats {
 	st := s.Publisher.Stats()
-	return relay.SinkStats{Records: st.InFlightRecords, Bytes: st.InFlightBytes, OldestAge: st.OldestAge, Connected: st.Connected}
+	return sink.Stats{Records: st.InFlightRecords, Bytes: st.InFlightBytes, OldestAge: st.OldestAge, Connected: st.Connected}
 }
 
-func (s realSink) Refuse(_ context.Context, _ *router.Record, _ uint64, p *relay.Poison) error {
+func (s realSink) Refuse(_ context.Context, _ *router.Record, _ uint64, p *poison.Poison) error {
 	return p
 }
 

@@ -11,9 +11,9 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 	"outbox-relay/relay/relaytest"
 )
 
@@ -109,7 +109,7 @@ func waitMarked(t *testing.T, s *e2e.Site, r *e2e.Relay) {
 	waitRelayed(t, s, r)
 }
 
-func waitStatus(t *testing.T, r *e2e.Relay, what string, ok func(relay.Status) bool) {
+func waitStatus(t *testing.T, r *e2e.Relay, what string, ok func(status.Status) bool) {
 	t.Helper()
 	if err := r.WaitStatus(testContext(t), what, ok); err != nil {
 		t.Fatal(err)
@@ -119,7 +119,7 @@ func waitStatus(t *testing.T, r *e2e.Relay, what string, ok func(relay.Status) b
 // waitActive waits until the relay reads and can publish.
 func waitActive(t *testing.T, r *e2e.Relay) {
 	t.Helper()
-	waitStatus(t, r, "the relay is active and connected", func(s relay.Status) bool { return s.Role == relay.RoleActive && s.Source.Connected })
+	waitStatus(t, r, "the relay is active and connected", func(s status.Status) bool { return s.Role == status.RoleActive && s.Source.Connected })
 }
 
 // stop ends the relay by SIGTERM and demands the code 0.

@@ -18,9 +18,9 @@ import (
 	"github.com/IBM/sarama"
 	"go.yaml.in/yaml/v3"
 
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 	"outbox-relay/relay/relaytest"
 )
 
@@ -187,10 +187,10 @@ func (t *tableTrial) run() string {
 		r.Kill()
 		t.story = append(t.story, r.LogTail(15))
 	}()
-	t.await(r, "the start", func(s relay.Status) bool { return s.Ready && s.Snapshot == nil || t.troubled(s) })
+	t.await(r, "the start", func(s status.Status) bool { return s.Ready && s.Snapshot == nil || t.troubled(s) })
 	t.changeRows()
 	last := t.insert(rowPending)
-	status := t.await(r, "the last row", func(s relay.Status) bool { return t.troubled(s) || t.settled(r, last) })
+	status := t.await(r, "the last row", func(s status.Status) bool { return t.troubled(s) || t.settled(r, last) })
 	stop(t.T, r)
 	sandbox.Require(t, r.Check())
 	t.judge(config, t.troubled(status))
@@ -352,15 +352,15 @@ func (t *tableTrial) changeRows() {
 }
 
 // troubled reports whether the relay says that it cannot finish rows. Only a trigger gives it a reason.
-func (t *tableTrial) troubled(s relay.Status) bool {
+func (t *tableTrial) troubled(s status.Status) bool {
 	names := func(text string) bool {
 		return strings.Contains(text, t.table.name) && !strings.Contains(text, "INDEX")
 	}
-	failing := !s.Ready && s.Cause == relay.CauseSource && s.LastError != ""
+	failing := !s.Ready && s.Cause == status.CauseSource && s.LastError != ""
 	return s.Halted != "" || t.table.resists && (failing || slices.ContainsFunc(s.Warnings, names))
 }
 
-func (t *tableTrial) await(r *e2e.Relay, what string, ok func(relay.Status) bool) relay.Status {
+func (t *tableTrial) await(r *e2e.Relay, what string, ok func(status.Status) bool) status.Status {
 	t.Helper()
 	for {
 		s, err := r.Status(t.ctx)

@@ -10,9 +10,9 @@ import (
 
 	"github.com/IBM/sarama"
 
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 	"outbox-relay/relay/relaytest"
 )
 
@@ -61,7 +61,7 @@ func (s *kerberosSite) wrongKeys() int { return strings.Count(s.kdc.Log(), "PREA
 
 func (s *kerberosSite) awaitProblem(words string) {
 	s.t.Helper()
-	waitStatus(s.t, s.relay, "a problem says "+words, func(st relay.Status) bool {
+	waitStatus(s.t, s.relay, "a problem says "+words, func(st status.Status) bool {
 		for _, p := range st.Problems {
 			if strings.Contains(p.Line(), words) {
 				return true
@@ -121,7 +121,7 @@ func TestKerberosOutagesLoseNothing(t *testing.T) {
 			s.relay = start(t, s.Site, s.options)
 			s.awaitProblem(saysWrongKey)
 			replaceKeytab()
-			s.awaitAudit("has begun", func(a *relay.AuditStatus) bool { return !a.Since.IsZero() })
+			s.awaitAudit("has begun", func(a *status.Audit) bool { return !a.Since.IsZero() })
 
 			var rows int64
 			writeFor := func(d time.Duration) {

@@ -11,9 +11,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 
 	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 	"outbox-relay/relay/relaytest"
 )
 
@@ -126,7 +126,7 @@ func (s *markerSite) outage(i int) (repaired bool) {
 	s.holdOpen(key)
 	operateBroker(t, broker.Stop)
 	s.createTopic(key, 1, 2)
-	waitStatus(t, s.relay, "the relay reports the outage, or deletes the hidden row", func(st relay.Status) bool {
+	waitStatus(t, s.relay, "the relay reports the outage, or deletes the hidden row", func(st status.Status) bool {
 		return s.rows() == 0 || !st.Ready && strings.Contains(st.Reason, "payment (1 of its partitions)")
 	})
 	if s.rows() == 0 {
@@ -141,7 +141,7 @@ func (s *markerSite) outage(i int) (repaired bool) {
 	}
 	if i%5 == 1 || i%5 == 2 {
 		s.start()
-		waitStatus(t, s.relay, "the new relay says what it waits for", func(st relay.Status) bool {
+		waitStatus(t, s.relay, "the new relay says what it waits for", func(st status.Status) bool {
 			return st.Ready || strings.Contains(st.Reason, ".payment, partition 0")
 		})
 	}

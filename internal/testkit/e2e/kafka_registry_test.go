@@ -7,9 +7,9 @@ import (
 	"strings"
 	"testing"
 
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 	"outbox-relay/relay/relaytest"
 )
 
@@ -118,8 +118,8 @@ func registryOutageStalls(t *testing.T, registry *sandbox.Registry, exactlyOnce 
 	stalls := func(r *e2e.Relay, cause string) {
 		t.Helper()
 		// The text alone is not enough: a slow MySQL or Kafka "cannot be reached" too.
-		waitStatus(t, r, cause, func(st relay.Status) bool {
-			return !st.Ready && st.Cause == relay.CauseTopic && strings.Contains(st.Reason, cause)
+		waitStatus(t, r, cause, func(st status.Status) bool {
+			return !st.Ready && st.Cause == status.CauseTopic && strings.Contains(st.Reason, cause)
 		})
 		if n, err := r.Metric(testContext(t), `outbox_relay_schema_registry_stalled{source="`+s.Name+`"}`); n != 1 {
 			t.Errorf("the gauge is %v: %v", n, err)
@@ -130,7 +130,7 @@ func registryOutageStalls(t *testing.T, registry *sandbox.Registry, exactlyOnce 
 	sandbox.Require(t, s.ExecMany(testContext(t), `INSERT INTO framed (k, v) VALUES ('a', NULL), ('b', '{"n":1}')`))
 	r := start(t, s, e2e.RelayOptions{})
 	stalls(r, "cannot be reached")
-	waitStatus(t, r, "row a is published", func(relay.Status) bool { return len(committedMessages(t, topic)) > 0 })
+	waitStatus(t, r, "row a is published", func(status.Status) bool { return len(committedMessages(t, topic)) > 0 })
 	stop(t, r)
 
 	proxy.Refuse(false)
@@ -138,7 +138,7 @@ func registryOutageStalls(t *testing.T, registry *sandbox.Registry, exactlyOnce 
 	stalls(r, "register it")
 	registry.Register(t, topic+"-value", "AVRO", avroRecord(`"int"`))
 	var got []relaytest.Message
-	waitStatus(t, r, "the stalled row is published", func(st relay.Status) bool {
+	waitStatus(t, r, "the stalled row is published", func(st status.Status) bool {
 		got = committedMessages(t, topic)
 		return st.Ready && string(got[len(got)-1].Key) == "b"
 	})
@@ -178,7 +178,7 @@ func polledRowsAreFramed(t *testing.T, registry *sandbox.Registry) {
 VALUES ('order', 'a', 'E', '{"n":1}', '1'), ('order', 'b', 'E', '{}', '2'), ('order', 'c', 'E', '{"n":3}', '3')`)
 	topic, o := s.Name+".order", e2e.RelayOptions{RuleConfig: ", schema: {format: avro}, poison: {policy: skip}"}
 	r := start(t, s.Site, o)
-	waitStatus(t, r, "a stall", func(st relay.Status) bool { return strings.Contains(st.Reason, "register it") })
+	waitStatus(t, r, "a stall", func(st status.Status) bool { return strings.Contains(st.Reason, "register it") })
 	stop(t, r)
 	s.expect("SELECT COUNT(*) FROM orders_outbox WHERE status IN ('PUBLISHED', 'FAILED')", "0")
 

@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 	"outbox-relay/relay/relaytest"
 )
 
@@ -22,7 +22,7 @@ func TestReadinessKeepsNamingAMissingTopic(t *testing.T) {
 			if err := s.ExecMany(testContext(t), e2e.InsertStatement(e2e.Row{Kind: "new", Key: "k"})); err != nil {
 				t.Fatal(err)
 			}
-			waitStatus(t, r, "the topic is named after three heartbeats", func(st relay.Status) bool {
+			waitStatus(t, r, "the topic is named after three heartbeats", func(st status.Status) bool {
 				if strings.Contains(st.Reason, ": ;") {
 					t.Fatalf("the reason is %q", st.Reason)
 				}

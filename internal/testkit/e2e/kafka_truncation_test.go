@@ -11,9 +11,9 @@ import (
 
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 // fixTruncation demands that a truncation is the only problem, and that one fix ends it.
@@ -228,7 +228,7 @@ func TestARecreatedTopicThatTheAuditMeetsFirstIsListedOnce(t *testing.T) {
 
 	s.recreateTopic()
 	s.addUnlogged("unaudited") // like one that has gone with the topic, but without a race against the audit
-	s.awaitAudit("misses the row", func(a *relay.AuditStatus) bool { return a.Missing == 1 })
+	s.awaitAudit("misses the row", func(a *status.Audit) bool { return a.Missing == 1 })
 	s.fixTruncation("Published 2 rows")
 
 	s.add("order", "later")

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"outbox-relay/relay"
+	"outbox-relay/internal/status"
 	"outbox-relay/relay/relaytest"
 )
 
@@ -115,7 +115,7 @@ func (m *markCrash) beginAudit(ctx context.Context) error {
 		return err
 	}
 	defer r.Kill()
-	_, err = r.AwaitStatus(ctx, "the audit has begun", func(st relay.Status) bool {
+	_, err = r.AwaitStatus(ctx, "the audit has begun", func(st status.Status) bool {
 		return st.Audit != nil && !st.Audit.Through.IsZero()
 	})
 	if err != nil {
@@ -268,7 +268,7 @@ func (m *markCrash) verifyAudit(ctx context.Context, r *Relay) error {
 		return err
 	}
 	now := time.Now()
-	st, err := r.AwaitStatus(ctx, "the audit has passed the last row", func(st relay.Status) bool {
+	st, err := r.AwaitStatus(ctx, "the audit has passed the last row", func(st status.Status) bool {
 		return st.Audit != nil && st.Audit.Through.After(now)
 	})
 	if err != nil {

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 // Cell is one combination of servers. MySQL is a sandbox.Flavor.
@@ -210,8 +210,8 @@ func (r *cellRun) firstStart(ctx context.Context, l *lane) error {
 	if err := l.startRelay(ctx); err != nil {
 		return err
 	}
-	err := l.relay.WaitStatus(ctx, "the snapshot has ended", func(s relay.Status) bool {
-		return s.Role == relay.RoleActive && s.Source.Connected && s.Snapshot == nil
+	err := l.relay.WaitStatus(ctx, "the snapshot has ended", func(s status.Status) bool {
+		return s.Role == status.RoleActive && s.Source.Connected && s.Snapshot == nil
 	})
 	if err != nil {
 		return err
@@ -257,7 +257,7 @@ func delivers(ctx context.Context, l *lane) error {
 	if err != nil {
 		return err
 	}
-	return l.relay.WaitStatus(ctx, "the checkpoint contains "+executed.String(), func(s relay.Status) bool {
+	return l.relay.WaitStatus(ctx, "the checkpoint contains "+executed.String(), func(s status.Status) bool {
 		saved, err := gtid.ParseSet(s.Checkpoint.GTIDSet)
 		return err == nil && saved.ContainsSet(executed)
 	})

@@ -14,10 +14,10 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 // takeOver follows docs/adopt/existing-table.md and the printed steps, from watch to an empty table.
@@ -54,7 +54,7 @@ func takeOver(t *testing.T, w worker) {
 
 	s.rule()["after_publish"] = cleanup
 	s.relay = start(t, s.Site, e2e.RelayOptions{Config: s.configText()})
-	waitStatus(t, s.relay, "the relay streams", func(st relay.Status) bool { return st.Ready && st.Snapshot == nil })
+	waitStatus(t, s.relay, "the relay streams", func(st status.Status) bool { return st.Ready && st.Snapshot == nil })
 	s.addEvent("NOW(6)")
 	s.await("SELECT COUNT(*) FROM outbox"+s.whereEvent(len(s.records)-1), "0")
 
@@ -191,7 +191,7 @@ func (s *workerSite) closeProblems() {
 	s.t.Helper()
 	// The table has this gauge once the sweeper has compared its rows.
 	gauge := fmt.Sprintf(`outbox_relay_pending_rows{source=%q,table="%s.outbox"}`, s.config["name"], s.Database())
-	waitStatus(s.t, s.relay, "the rows are compared", func(relay.Status) bool {
+	waitStatus(s.t, s.relay, "the rows are compared", func(status.Status) bool {
 		_, err := s.relay.Metric(s.t.Context(), gauge)
 		return err == nil
 	})
@@ -215,7 +215,7 @@ func (s *workerSite) closeProblems() {
 // deleteSentRows runs the comparison and the DELETE that check prints.
 func (s *workerSite) deleteSentRows() {
 	s.t.Helper()
-	waitStatus(s.t, s.relay, "the snapshot has ended", func(st relay.Status) bool { return st.Snapshot == nil })
+	waitStatus(s.t, s.relay, "the snapshot has ended", func(st status.Status) bool { return st.Snapshot == nil })
 	out, err := s.relay.Command(testContext(s.t), "check")
 	sandbox.Require(s.t, err)
 

@@ -15,10 +15,10 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 	"outbox-relay/relay/relaytest"
 )
 
@@ -34,7 +34,7 @@ type moveOperator struct {
 	path   []string          // its folders of programs
 	names  []string          // pairs of a name on the page and its replacement
 	steps  map[string]func() // by the start of their line
-	losses []relay.PossibleLoss
+	losses []status.PossibleLoss
 
 	rowsWait       bool // for the delayed delete
 	lostCheckpoint bool // so nothing shows that the rows before the rewind were published
@@ -162,7 +162,7 @@ func (m *moveOperator) prints(code int, line, want string) {
 }
 
 // status returns the zero value while the relay does not respond.
-func (m *moveOperator) status() (s relay.Status) {
+func (m *moveOperator) status() (s status.Status) {
 	time.Sleep(100 * time.Millisecond) // each call starts a process
 	out, _ := m.command(m.binary, "status", "--json").Output()
 	if json.Unmarshal(out, &s) != nil && !m.relay.Running() || s.Halted != "" {
@@ -307,7 +307,7 @@ func (m *moveOperator) endDelay() {
 
 	const count = "SELECT (SELECT COUNT(*) FROM orders_outbox) + (SELECT COUNT(*) FROM shipments_outbox)"
 	var left int
-	var last relay.Status
+	var last status.Status
 	ended := sandbox.Within(2*time.Minute, func() bool {
 		sandbox.Require(m.t, m.DB.QueryRow(count).Scan(&left))
 		last = m.status()

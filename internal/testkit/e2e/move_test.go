@@ -17,10 +17,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 	"outbox-relay/relay/relaytest"
 )
 
@@ -381,7 +381,7 @@ func TestTheTimeOfAMovePrecedesUnreadUnauditedAndUnpublishedRows(t *testing.T) {
 	block := (&moveOperator{t: t}).block(moveLost, 0)
 	_, lines, _ := strings.Cut(block[:strings.Index(block, "systemctl stop")], "\n") // the lines after check
 	// An operator's shell ignores exit codes, so this shell does too.
-	chooseTime := func(s relay.Status, consumed string) (chosen, complaint string) {
+	chooseTime := func(s status.Status, consumed string) (chosen, complaint string) {
 		status, err := json.Marshal(s)
 		sandbox.Require(t, err)
 		var stderr bytes.Buffer
@@ -396,7 +396,7 @@ func TestTheTimeOfAMovePrecedesUnreadUnauditedAndUnpublishedRows(t *testing.T) {
 		{0, time.Minute, 0}, {0, time.Minute, day}, {0, day, day}, {time.Hour, time.Minute, 0}, {time.Hour, day, 0},
 	} {
 		began := time.Now().UTC()
-		status := relay.Status{LagSeconds: c.lag.Seconds(), Audit: &relay.AuditStatus{Through: began.Add(-c.unaudited)}}
+		status := status.Status{LagSeconds: c.lag.Seconds(), Audit: &status.Audit{Through: began.Add(-c.unaudited)}}
 		chosen, complaint := chooseTime(status, began.Add(-c.unread).Format(time.RFC3339))
 		got, err := time.Parse(time.RFC3339, chosen)
 		if err != nil || complaint != "" {
@@ -408,19 +408,19 @@ func TestTheTimeOfAMovePrecedesUnreadUnauditedAndUnpublishedRows(t *testing.T) {
 	}
 
 	const consumed = "2026-03-01T10:00:00Z"
-	clean := &relay.AuditStatus{Through: time.Now().UTC()}
+	clean := &status.Audit{Through: time.Now().UTC()}
 	for name, c := range map[string]struct {
-		audit    *relay.AuditStatus
+		audit    *status.Audit
 		consumed string
 	}{
 		"a standby":            {nil, consumed},
-		"no pass has ended":    {&relay.AuditStatus{}, consumed},
-		"a row is missing":     {&relay.AuditStatus{Through: clean.Through, Missing: 1}, consumed},
+		"no pass has ended":    {&status.Audit{}, consumed},
+		"a row is missing":     {&status.Audit{Through: clean.Through, Missing: 1}, consumed},
 		"CONSUMED is not set":  {clean, ""},
 		"CONSUMED is an age":   {clean, "3h"},
 		"CONSUMED has no zone": {clean, "2026-03-01 10:00"},
 	} {
-		if chosen, complaint := chooseTime(relay.Status{Audit: c.audit}, c.consumed); chosen != "" || complaint == "" {
+		if chosen, complaint := chooseTime(status.Status{Audit: c.audit}, c.consumed); chosen != "" || complaint == "" {
 			t.Errorf("%s: got the time %q and the message %q, want only a message", name, chosen, complaint)
 		}
 	}

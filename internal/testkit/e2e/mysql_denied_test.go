@@ -8,9 +8,9 @@ import (
 	"strings"
 	"testing"
 
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 // followGrants waits for a problem that advises the privilege, compares its statements with those of config grants,
@@ -18,7 +18,7 @@ import (
 func (s markSite) followGrants(r *e2e.Relay, privilege string, halts bool) {
 	s.t.Helper()
 	var statements []string
-	waitStatus(s.t, r, "a problem has the GRANT of "+privilege, func(st relay.Status) bool {
+	waitStatus(s.t, r, "a problem has the GRANT of "+privilege, func(st status.Status) bool {
 		if lines := fmt.Sprint(st.Halted, st.Reason, st.LastError, st.Warnings, r.Log()); strings.Contains(lines, ";;") {
 			s.t.Fatalf("two semicolons follow a statement: %s", lines)
 		}

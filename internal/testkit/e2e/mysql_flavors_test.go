@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 	"outbox-relay/relay/relaytest"
 )
 
@@ -31,8 +31,8 @@ func snapshotSkipAndFailOver(t *testing.T, s *e2e.Site) {
 	sandbox.Require(t, s.Fill(testContext(t), 30, 4))
 	s.First = "snapshot"
 	active := start(t, s, e2e.RelayOptions{})
-	waitStatus(t, active, "the snapshot has ended", func(st relay.Status) bool {
-		return st.Role == relay.RoleActive && st.Source.Connected && st.Snapshot == nil
+	waitStatus(t, active, "the snapshot has ended", func(st status.Status) bool {
+		return st.Role == status.RoleActive && st.Source.Connected && st.Snapshot == nil
 	})
 	expectCommand(t, active, 0, "columns fit the rules", "check")
 

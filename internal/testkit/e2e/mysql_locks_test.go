@@ -12,10 +12,10 @@ import (
 	"time"
 
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 var lockSeconds = flag.Int("lock-seconds", 5, "how long TestALockLeavesNoConnections keeps a table locked")
@@ -45,8 +45,8 @@ func (s *auditSite) holdLock(statements ...string) (id string, release func()) {
 // awaitLock waits until the only problem is a lock that has some effects, and runs the statement that it prints.
 func (s *auditSite) awaitLock(holder string, effects int) {
 	s.t.Helper()
-	var st relay.Status
-	waitStatus(s.t, s.relay, "a lock is the only problem", func(now relay.Status) bool {
+	var st status.Status
+	waitStatus(s.t, s.relay, "a lock is the only problem", func(now status.Status) bool {
 		st = now
 		return len(st.Problems) == 1 && len(st.Problems[0].Effects) >= effects &&
 			st.Problems[0].Steps.Has(problem.Find)

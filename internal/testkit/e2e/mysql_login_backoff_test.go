@@ -14,9 +14,9 @@ import (
 	"time"
 
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 var (
@@ -129,7 +129,7 @@ func (s *loginSite) publishesWithin(limit time.Duration, after string) {
 // reports waits until the active relay lists one problem, and that problem has all the words.
 func (s *loginSite) reports(words ...string) (p problem.Problem) {
 	s.t.Helper()
-	waitStatus(s.t, s.relay, fmt.Sprintf("its only problem has %q", words), func(st relay.Status) bool {
+	waitStatus(s.t, s.relay, fmt.Sprintf("its only problem has %q", words), func(st status.Status) bool {
 		if len(st.Problems) != 1 {
 			return false
 		}
@@ -269,7 +269,7 @@ func TestARefusedLoginIsOneProblemInEachMode(t *testing.T) {
 			s := runLoginSite(t, 1, polls)
 			s.exec("ALTER USER <user> IDENTIFIED BY 'rotated'")
 			s.publishes("on the open connections")
-			waitStatus(t, s.relay, "both the audit and the source have noticed", func(st relay.Status) bool {
+			waitStatus(t, s.relay, "both the audit and the source have noticed", func(st status.Status) bool {
 				if len(st.Problems) > 1 {
 					t.Fatalf("the problems are %+v", st.Problems)
 				}

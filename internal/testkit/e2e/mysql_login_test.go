@@ -4,9 +4,9 @@ import (
 	"strings"
 	"testing"
 
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 	"outbox-relay/relay/relaytest"
 )
 
@@ -28,13 +28,13 @@ func TestWhatKeepsARelayOutOfItsSourceIsToldAndHeals(t *testing.T) {
 		if err := s.KillSessions(testContext(t)); err != nil {
 			t.Fatal(err)
 		}
-		waitStatus(t, r, "it says: "+c.words, func(st relay.Status) bool {
-			return st.Cause == relay.CauseSource && strings.Contains(st.Reason, c.words) && strings.Contains(st.Source.LastError, c.words)
+		waitStatus(t, r, "it says: "+c.words, func(st status.Status) bool {
+			return st.Cause == status.CauseSource && strings.Contains(st.Reason, c.words) && strings.Contains(st.Source.LastError, c.words)
 		})
 		migrate(t, s, c.end) // on the open connection: a retry of the relay may occupy the slot for a new one
 		insert(t, s, e2e.Row{Kind: "order", Key: "healed"})
 		waitRelayed(t, s, r)
-		waitStatus(t, r, "it is ready", func(st relay.Status) bool { return st.Ready && st.LastError == "" })
+		waitStatus(t, r, "it is ready", func(st status.Status) bool { return st.Ready && st.LastError == "" })
 		if !strings.Contains(r.Log(), c.words) {
 			t.Errorf("the log does not say %q", c.words)
 		}

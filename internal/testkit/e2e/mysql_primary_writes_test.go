@@ -11,9 +11,9 @@ import (
 	"testing"
 	"time"
 
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 	"outbox-relay/relay/relaytest"
 )
 
@@ -162,7 +162,7 @@ func (p *writePair) kill() {
 	stop := p.load()
 	sandbox.Require(p.t, old.Kill())
 	stop()
-	waitStatus(p.t, p.relays["poll"], "the refusal of the replica", func(st relay.Status) bool {
+	waitStatus(p.t, p.relays["poll"], "the refusal of the replica", func(st status.Status) bool {
 		return strings.Contains(st.Source.LastError, "is a replica")
 	})
 	p.promote()
@@ -240,7 +240,7 @@ func TestStandbyOfAPollerWarnsOfAnotherDestination(t *testing.T) {
 	standby := start(t, s.Site, e2e.RelayOptions{
 		Checkpoint: s.CheckpointPath() + "2", Brokers: []string{strings.Replace(broker, "127.0.0.1", "localhost", 1)},
 	})
-	waitStatus(t, standby, "a warning in the log", func(relay.Status) bool {
+	waitStatus(t, standby, "a warning in the log", func(status.Status) bool {
 		return strings.Contains(standby.Log(), "of the same name polls it for a different destination")
 	})
 }

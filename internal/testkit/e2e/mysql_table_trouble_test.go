@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
-	"outbox-relay/relay"
 )
 
 const (
@@ -42,7 +42,7 @@ func (s *auditSite) awaitMarks(table int) {
 // awaitFailing waits until a ready relay lists a table once, with an effect.
 func (s *auditSite) awaitFailing(table, effect string) (found problem.Problem) {
 	s.t.Helper()
-	waitStatus(s.t, s.relay, table+" is listed: "+effect, func(st relay.Status) bool {
+	waitStatus(s.t, s.relay, table+" is listed: "+effect, func(st status.Status) bool {
 		n := 0
 		for _, p := range st.Problems {
 			if p.Code == problem.TableFailing && strings.HasSuffix(p.Rows.Table, "."+table) {
@@ -57,7 +57,7 @@ func (s *auditSite) awaitFailing(table, effect string) (found problem.Problem) {
 // expectQuiet demands that no table is listed any more, and that no row was missing, unknown or abandoned.
 func (s *auditSite) expectQuiet() {
 	s.t.Helper()
-	waitStatus(s.t, s.relay, "no table fails", func(st relay.Status) bool {
+	waitStatus(s.t, s.relay, "no table fails", func(st status.Status) bool {
 		return !strings.Contains(fmt.Sprint(st.Problems), string(problem.TableFailing))
 	})
 	s.expectVerified(0)
@@ -106,7 +106,7 @@ func TestATenantBetweenMigrationsDoesNotHaltPolling(t *testing.T) {
 	s.awaitFailing("plain_3", "no rows are waiting")
 	s.publishes(1, "other")
 	s.exec(fmt.Sprintf(plainRow, 3, "early"))
-	waitStatus(t, s.relay, "the waiting row shows as lag", func(st relay.Status) bool {
+	waitStatus(t, s.relay, "the waiting row shows as lag", func(st status.Status) bool {
 		return st.Ready && !st.CaughtUp && st.LagSeconds > 1
 	})
 	s.audited()

@@ -17,9 +17,9 @@ import (
 	"testing"
 	"time"
 
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 	"outbox-relay/relay/relaytest"
 )
 
@@ -487,7 +487,7 @@ func TestEveryKindOfPoisonUnderEachPolicy(t *testing.T) {
 			l.narrow()
 			l.load()
 			waitRelayed(t, l.site, r)
-			waitStatus(t, r, "ready", func(st relay.Status) bool { return st.Ready && st.Halted == "" })
+			waitStatus(t, r, "ready", func(st status.Status) bool { return st.Ready && st.Halted == "" })
 			published, letters := l.expected(name)
 			st, err := r.Status(testContext(t))
 			if err != nil {
@@ -554,8 +554,8 @@ func TestEveryKindOfPoisonHaltsAndGoesOn(t *testing.T) {
 		good()
 		l.write(l.rows[from:])
 		r := start(t, l.site, e2e.RelayOptions{})
-		var st relay.Status
-		waitStatus(t, r, bad.name+" halts", func(s relay.Status) bool { st = s; return s.Halted != "" })
+		var st status.Status
+		waitStatus(t, r, bad.name+" halts", func(s status.Status) bool { st = s; return s.Halted != "" })
 		for _, part := range []string{
 			"halted at transaction ", l.site.Database() + ".letters_outbox", fmt.Sprintf("row %d of", row.id), "(" + bad.reason + ")", bad.sentence,
 			poisonRemedies[bad.reason],
@@ -603,8 +603,8 @@ func TestMoreKeysThanMayBeParkedHaltTheRelay(t *testing.T) {
 	halts := func(limit string, parts ...string) {
 		t.Helper()
 		r := start(t, l.site, e2e.RelayOptions{Args: []string{"--set", "limits.parked_keys=" + limit}})
-		var st relay.Status
-		waitStatus(t, r, "it halts", func(s relay.Status) bool { st = s; return s.Halted != "" })
+		var st status.Status
+		waitStatus(t, r, "it halts", func(s status.Status) bool { st = s; return s.Halted != "" })
 		for _, part := range append(parts, `increase limits.parked_keys, or run: outbox-relay dead-letter redrive --config`) {
 			if !strings.Contains(st.Halted, part) {
 				t.Errorf("the halt says %q and lacks %q", st.Halted, part)
@@ -615,7 +615,7 @@ func TestMoreKeysThanMayBeParkedHaltTheRelay(t *testing.T) {
 	halts("3", "halted at transaction ", "row 4 of", "(too_large)", "too many parked keys: 3 are")
 	r := start(t, l.site, e2e.RelayOptions{})
 	waitRelayed(t, l.site, r)
-	waitStatus(t, r, "all four are parked", func(s relay.Status) bool { return s.Sink.ParkedKeys == 4 && s.Ready })
+	waitStatus(t, r, "all four are parked", func(s status.Status) bool { return s.Sink.ParkedKeys == 4 && s.Ready })
 	stop(t, r)
 	halts("2", "halted: rows can not be published (parked)", l.dead, "dead letters for more than 2 keys")
 }
@@ -637,7 +637,7 @@ func republish(t *testing.T, l *lettersLoad) {
 	l.narrow()
 	r := start(t, l.site, e2e.RelayOptions{})
 	l.load()
-	waitStatus(t, r, "keys are parked", func(s relay.Status) bool { return s.Sink.ParkedKeys > 0 })
+	waitStatus(t, r, "keys are parked", func(s status.Status) bool { return s.Sink.ParkedKeys > 0 })
 	r.Kill()
 	r = start(t, l.site, e2e.RelayOptions{})
 	waitRelayed(t, l.site, r)
@@ -687,7 +687,7 @@ func republish(t *testing.T, l *lettersLoad) {
 		left = append(left, strings.Count(output("list", "--json"), "\n"))
 	}
 	output("redrive")
-	waitStatus(t, r, "no key is parked", func(s relay.Status) bool { return s.Sink.ParkedKeys == 0 && s.Ready })
+	waitStatus(t, r, "no key is parked", func(s status.Status) bool { return s.Sink.ParkedKeys == 0 && s.Ready })
 	close(stopWriting)
 	<-written
 	if out := output("list"); !strings.Contains(out, "no dead letters") {

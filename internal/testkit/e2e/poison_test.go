@@ -17,9 +17,9 @@ import (
 
 	"github.com/IBM/sarama"
 
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 	"outbox-relay/relay/relaytest"
 )
 
@@ -163,7 +163,7 @@ func TestPoisonRowsUnderEachPolicy(t *testing.T) {
 			setLimit(t, k, s.Name+".order", topicLimit)
 			kinds := poisonLoad(t, s)
 			waitMarked(t, s, r)
-			waitStatus(t, r, "ready", func(st relay.Status) bool { return st.Ready && st.Halted == "" })
+			waitStatus(t, r, "ready", func(st status.Status) bool { return st.Ready && st.Halted == "" })
 			stop(t, r)
 
 			sameRows(t, "topic", read(t, k, s.Topics(), nil), wanted(func(id int) bool { return kinds[id] == "" }))

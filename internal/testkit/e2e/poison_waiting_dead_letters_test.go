@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"testing"
 
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 func TestWaitingDeadLettersAreCountedAfterASkip(t *testing.T) {
@@ -17,8 +17,8 @@ func TestWaitingDeadLettersAreCountedAfterASkip(t *testing.T) {
 	s, _ := newPlainSite(t, e2e.SiteOptions{}, false, serialKey, ", poison: {topic: "+dead+"}")
 	r := start(t, s.Site, e2e.RelayOptions{Args: []string{"--set=audit.enabled=false", "--set=source.heartbeat=1s"}})
 	s.exec("INSERT INTO plain_1 (k) VALUES ('k')")
-	var halted relay.Status
-	waitStatus(t, r, "it halts", func(st relay.Status) bool {
+	var halted status.Status
+	waitStatus(t, r, "it halts", func(st status.Status) bool {
 		halted = st
 		return st.Halt != nil
 	})

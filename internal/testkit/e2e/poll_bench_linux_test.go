@@ -12,9 +12,9 @@ import (
 
 	"github.com/IBM/sarama"
 
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 	"outbox-relay/relay/relaytest"
 )
 
@@ -194,7 +194,7 @@ func (b pollBench) steady(name string, period time.Duration, o e2e.RelayOptions)
 	s := b.site(0)
 	r := start(b.t, s.Site, o)
 	defer stop(b.t, r)
-	waitStatus(b.t, r, "caught up", func(st relay.Status) bool { return st.CaughtUp })
+	waitStatus(b.t, r, "caught up", func(st status.Status) bool { return st.CaughtUp })
 	s.add("payment", "warm-up")
 	idleWall, idleCPU := b.measure(func() { time.Sleep(period / 2) })
 	rows := int(period / gap)

@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 	"outbox-relay/relay/relaytest"
 )
 
@@ -37,7 +37,7 @@ func (s markSite) awaitAllPublished() {
 func (s markSite) awaitGauge(r *e2e.Relay, name string, want float64) {
 	s.t.Helper()
 	name = fmt.Sprintf(`outbox_relay_%s{source=%q,table="%s.orders_outbox"}`, name, s.Name, s.Database())
-	waitStatus(s.t, r, fmt.Sprint(name, " ", want), func(relay.Status) bool {
+	waitStatus(s.t, r, fmt.Sprint(name, " ", want), func(status.Status) bool {
 		got, err := r.Metric(s.t.Context(), name)
 		return err == nil && got == want
 	})
@@ -178,8 +178,8 @@ func TestPollingOutlastsKafkaAndAFrozenLeader(t *testing.T) {
 	s.add("order", "a", "a")
 	s.exec("UPDATE orders_outbox SET created_at = NOW() - INTERVAL 1 HOUR")
 	leader := s.start("action: mark")
-	waitStatus(t, leader, "a stall, with the rows' age as lag", func(st relay.Status) bool {
-		return st.Cause == relay.CauseTopic && st.LagSeconds >= 3600
+	waitStatus(t, leader, "a stall, with the rows' age as lag", func(st status.Status) bool {
+		return st.Cause == status.CauseTopic && st.LagSeconds >= 3600
 	})
 	expiry := s.value("SELECT MAX(locked_until) FROM orders_outbox")
 	s.await("SELECT NOW(6) > '"+expiry+"' AND MIN(locked_until) > NOW(6) FROM orders_outbox", "1")
@@ -253,7 +253,7 @@ func TestSwitchModeUnderLoad(t *testing.T) {
 			s := newMarkSite(t, o)
 			s.add("order", "history")
 			r := start(t, s.Site, e2e.RelayOptions{})
-			waitStatus(t, r, "caught up", func(st relay.Status) bool { return st.CaughtUp && st.Sink.InFlightRecords == 0 })
+			waitStatus(t, r, "caught up", func(st status.Status) bool { return st.CaughtUp && st.Sink.InFlightRecords == 0 })
 			expectCommand(t, r, 1, "stop all its instances first\n", "switch-mode", "poll")
 			stop(t, r)
 			s.add("order", "unread")

@@ -5,9 +5,9 @@ import (
 	"strings"
 	"testing"
 
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 	"outbox-relay/relay/relaytest"
 )
 
@@ -191,7 +191,7 @@ func TestRowSetBackToPendingIsNotParkedBehindItself(t *testing.T) {
 	s.redrive(1, "3 dead letters wait for an earlier one")
 	expectCommand(t, s.relay, 0, "1 dead letter discarded", "dead-letter", "discard", "0:0")
 	s.redrive(0, "2 rows marked")
-	waitStatus(t, s.relay, "the key is released", func(st relay.Status) bool { return st.Sink.ParkedKeys == 0 })
+	waitStatus(t, s.relay, "the key is released", func(st status.Status) bool { return st.Sink.ParkedKeys == 0 })
 	s.expect(redrivenStatuses, "PUBLISHED PUBLISHED PUBLISHED")
 	if got := s.values(); got != "1233" {
 		t.Errorf("the topic has %s", got)

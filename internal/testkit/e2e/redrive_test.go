@@ -7,9 +7,9 @@ import (
 	"strings"
 	"testing"
 
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 // deadLetter runs a dead-letter command and checks its exit code.
@@ -99,11 +99,11 @@ func TestDiscardingARejectedDeadLetterFreesThoseAfterIt(t *testing.T) {
 	t.Parallel()
 	l := newLetters(t, "dead_letter, park_keys: true", false)
 	r := l.relayRows(&badKinds[0], nil, &badKinds[0])
-	waitStatus(t, r, "the key is parked", func(s relay.Status) bool { return s.Sink.ParkedKeys == 1 })
+	waitStatus(t, r, "the key is parked", func(s status.Status) bool { return s.Sink.ParkedKeys == 1 })
 	l.followAdvice(l.deadLetter(1, "redrive"))
 	l.wantListed("2 3")
 	l.followAdvice(l.deadLetter(1, "redrive"))
-	waitStatus(t, r, "the key is released", func(s relay.Status) bool { return s.Sink.ParkedKeys == 0 })
+	waitStatus(t, r, "the key is released", func(s status.Status) bool { return s.Sink.ParkedKeys == 0 })
 	l.wantListed("1:discarded 2:published 3:discarded", "--all")
 	stop(t, r)
 }
@@ -119,8 +119,8 @@ func TestRowSkippedToARulesOwnTopicIsListedAndPublishedUnderHalt(t *testing.T) {
 	l.exec(l.site.DB, "CREATE TABLE o (id INT PRIMARY KEY, v TEXT)")
 	r := start(t, l.site, e2e.RelayOptions{Args: []string{"--set", "kafka.compression=none"}})
 	l.exec(l.site.DB, "INSERT INTO o VALUES (1, REPEAT('x', 5000)), (2, 'y')")
-	var halt *relay.HaltStatus
-	waitStatus(t, r, "it halts", func(s relay.Status) bool { halt = s.Halt; return halt != nil })
+	var halt *status.Halt
+	waitStatus(t, r, "it halts", func(s status.Status) bool { halt = s.Halt; return halt != nil })
 	if out, err := r.Command(testContext(t), "skip", halt.Position, "--dead-letter"); err != nil || out.Code != 0 {
 		t.Fatalf("skip: %+v, %v", out, err)
 	}

@@ -20,8 +20,8 @@ import (
 	"outbox-relay/checkpoint/kafkastore"
 	"outbox-relay/checkpoint/mysqlstore"
 	"outbox-relay/internal/app/httpd"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 // Build selects a relay binary.
@@ -233,20 +233,20 @@ func (r *Relay) HTTPAddr() (string, error) {
 }
 
 // Status asks the relay for its status.
-func (r *Relay) Status(ctx context.Context) (relay.Status, error) {
-	var st relay.Status
+func (r *Relay) Status(ctx context.Context) (status.Status, error) {
+	var st status.Status
 	err := r.Endpoint().Status(ctx, &st)
 	return st, err
 }
 
 // Overview asks a relay with several sources for its status.
-func (r *Relay) Overview(ctx context.Context) (v relay.Overview, err error) {
+func (r *Relay) Overview(ctx context.Context) (v status.Overview, err error) {
 	err = r.Endpoint().Status(ctx, &v)
 	return v, err
 }
 
 // WaitOverview polls the status of a relay with several sources until ok. It fails when the relay ends.
-func (r *Relay) WaitOverview(ctx context.Context, what string, ok func(relay.Overview) bool) error {
+func (r *Relay) WaitOverview(ctx context.Context, what string, ok func(status.Overview) bool) error {
 	_, err := r.AwaitStatus(ctx, what, ok)
 	return err
 }
@@ -258,7 +258,7 @@ func (r *Relay) Control(ctx context.Context, path string) (code int, text string
 }
 
 // WaitStatus polls the status, which has no event to wait on, until ok. It fails when the relay ends.
-func (r *Relay) WaitStatus(ctx context.Context, what string, ok func(relay.Status) bool) error {
+func (r *Relay) WaitStatus(ctx context.Context, what string, ok func(status.Status) bool) error {
 	_, err := r.AwaitStatus(ctx, what, ok)
 	return err
 }
@@ -267,7 +267,7 @@ func (r *Relay) WaitStatus(ctx context.Context, what string, ok func(relay.Statu
 // takes long to read, so with that store it asks the relay first.
 func (r *Relay) WaitCheckpoint(ctx context.Context, set *gtid.Set) error {
 	if len(r.brokers) > 0 {
-		err := r.WaitStatus(ctx, "the checkpoint contains "+set.String(), func(s relay.Status) bool {
+		err := r.WaitStatus(ctx, "the checkpoint contains "+set.String(), func(s status.Status) bool {
 			have, err := gtid.ParseSet(s.Checkpoint.GTIDSet)
 			return err == nil && have.ContainsSet(set)
 		})

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	status "outbox-relay/relay"
+	"outbox-relay/internal/status"
 )
 
 // twoActive looks all the time whether two relays hold the activity lock at once.

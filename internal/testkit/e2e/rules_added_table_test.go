@@ -13,10 +13,10 @@ import (
 	"time"
 
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/checklist"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 	"outbox-relay/relay/relaytest"
 )
 
@@ -90,8 +90,8 @@ func (s *growingSite) warns(of string) bool {
 
 func (s *growingSite) waitAuditedWithoutProblems(r *e2e.Relay, through time.Time) {
 	s.t.Helper()
-	waitOverview(s.t, r, "both sources are audited, without a problem", func(v relay.Overview) bool {
-		return !slices.ContainsFunc(v.Sources, func(st relay.Status) bool {
+	waitOverview(s.t, r, "both sources are audited, without a problem", func(v status.Overview) bool {
+		return !slices.ContainsFunc(v.Sources, func(st status.Status) bool {
 			return st.Audit == nil || !st.Audit.Verified || st.Audit.Through.Before(through) || len(st.Problems) > 0
 		})
 	})
@@ -113,7 +113,7 @@ func TestARuleMovesToANewSourceDuringItsSnapshot(t *testing.T) {
 
 	added := time.Now()
 	reload(t, s.relay, s.options.Config, true)
-	waitStatus(t, s.relay, "the snapshot has published a row", func(st relay.Status) bool {
+	waitStatus(t, s.relay, "the snapshot has published a row", func(st status.Status) bool {
 		return st.Snapshot != nil && st.LastAckedAt.After(added)
 	})
 	commandSays(t, s.relay, 0, "paused", "pause")
@@ -126,12 +126,12 @@ func TestARuleMovesToANewSourceDuringItsSnapshot(t *testing.T) {
 		t.Error("check takes the records of the old source for a sign of a lost checkpoint")
 	}
 	r := start(t, s.Site, s.options)
-	waitOverview(t, r, "one source stands by, and the other has taken its snapshot", func(v relay.Overview) bool {
+	waitOverview(t, r, "one source stands by, and the other has taken its snapshot", func(v status.Overview) bool {
 		old, added := v.Sources[0], v.Sources[1]
-		return old.Role == relay.RoleStandby && old.Ready && len(old.Problems) == 0 && added.CaughtUp && added.Snapshot == nil
+		return old.Role == status.RoleStandby && old.Ready && len(old.Problems) == 0 && added.CaughtUp && added.Snapshot == nil
 	})
 	stop(t, s.relay)
-	waitOverview(t, r, "it takes over", func(v relay.Overview) bool { return v.Sources[0].Cause == relay.CausePaused })
+	waitOverview(t, r, "it takes over", func(v status.Overview) bool { return v.Sources[0].Cause == status.CausePaused })
 	commandSays(t, r, 0, "resumed", "resume", "--source", s.Name)
 	s.exec(agedInsert(1, agedPayload))
 	s.waitAuditedWithoutProblems(r, time.Now())
@@ -156,14 +156,14 @@ func TestARuleThatMovesAfterItsSnapshotReportsDuplicates(t *testing.T) {
 	s.publish()
 	s.exec(agedInsert(1, agedPayload))
 	written := time.Now()
-	waitStatus(t, s.relay, "the new row is audited", func(st relay.Status) bool {
+	waitStatus(t, s.relay, "the new row is audited", func(st status.Status) bool {
 		return st.Audit != nil && st.Audit.Through.After(written)
 	})
 	stop(t, s.relay)
 
 	s.configure("", s.entries())
 	r := start(t, s.Site, s.options)
-	waitOverview(t, r, "the new source names the former one", func(v relay.Overview) bool {
+	waitOverview(t, r, "the new source names the former one", func(v status.Overview) bool {
 		problems := v.Sources[1].Problems
 		return len(problems) == 1 && problems[0].Code == problem.CheckpointLost &&
 			strings.Contains(problems[0].What, "a rule has moved to this new source from the relay "+s.Name+" (")
@@ -195,10 +195,10 @@ func TestALargeTableIsAddedBesideTheOthers(t *testing.T) {
 	}
 	stop(t, s.relay)
 	r := start(t, s.Site, s.options)
-	waitOverview(t, r, "the first source is back", func(v relay.Overview) bool { return v.Sources[0].CaughtUp })
+	waitOverview(t, r, "the first source is back", func(v status.Overview) bool { return v.Sources[0].CaughtUp })
 
 	written, began, overtaken := 0, time.Now(), false
-	sandbox.Require(t, r.WaitOverview(s.ctx, "the snapshot has ended", func(v relay.Overview) bool {
+	sandbox.Require(t, r.WaitOverview(s.ctx, "the snapshot has ended", func(v status.Overview) bool {
 		_, err := s.DB.ExecContext(s.ctx, "INSERT INTO present (aggregate_type, aggregate_id, event_type, payload, "+
 			"idempotency_key) VALUES ('a', ?, 'E', '{}', UUID())", time.Now().UnixMilli())
 		sandbox.Require(t, err)

@@ -14,10 +14,10 @@ import (
 	"time"
 
 	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 	"outbox-relay/relay/relaytest"
 )
 
@@ -128,8 +128,8 @@ func (s *changingSite) apply() {
 }
 
 // awaitPublishing returns a status of the new rules.
-func (s *changingSite) awaitPublishing() (last relay.Status) {
-	waitStatus(s.t, s.relay, "the new rules have published", func(st relay.Status) bool {
+func (s *changingSite) awaitPublishing() (last status.Status) {
+	waitStatus(s.t, s.relay, "the new rules have published", func(st status.Status) bool {
 		last = st
 		return st.Audit != nil && !st.LastAckedAt.IsZero()
 	})
@@ -139,7 +139,7 @@ func (s *changingSite) awaitPublishing() (last relay.Status) {
 	return last
 }
 
-func (s *changingSite) expectQuiet(st relay.Status) {
+func (s *changingSite) expectQuiet(st status.Status) {
 	s.t.Helper()
 	if len(st.PossibleLosses) > 0 || st.Audit.Missing+st.Audit.Unknown > 0 {
 		s.t.Fatalf("%s\n%q", st.Audit.Summary, st.Warnings)

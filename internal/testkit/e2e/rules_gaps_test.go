@@ -13,9 +13,9 @@ import (
 
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 // gapSite has the tables "kept" and "moving", each with a topic of one partition. s.topic is the topic of moving.
@@ -79,10 +79,10 @@ func (s gapSite) awaitValues(want string) {
 }
 
 // examined waits until the relay has closed its gaps, and returns the possible losses.
-func (s gapSite) examined() []relay.PossibleLoss {
+func (s gapSite) examined() []status.PossibleLoss {
 	s.t.Helper()
-	var found []relay.PossibleLoss
-	waitStatus(s.t, s.relay, "the gaps are examined", func(st relay.Status) bool {
+	var found []status.PossibleLoss
+	waitStatus(s.t, s.relay, "the gaps are examined", func(st status.Status) bool {
 		found = st.PossibleLosses
 		return st.CaughtUp && st.Snapshot == nil && !slices.Contains(st.Checking, problem.PossibleLoss)
 	})
@@ -216,8 +216,8 @@ func TestAMovedRuleContinuesWhereItsSourceStopped(t *testing.T) {
 				return s.configure("", entries)
 			}
 			settled := func() {
-				waitOverview(t, s.relay, "all sources have settled", func(v relay.Overview) bool {
-					return !slices.ContainsFunc(v.Sources, func(st relay.Status) bool {
+				waitOverview(t, s.relay, "all sources have settled", func(v status.Overview) bool {
+					return !slices.ContainsFunc(v.Sources, func(st status.Status) bool {
 						return !st.CaughtUp || slices.Contains(st.Checking, problem.PossibleLoss)
 					})
 				})
@@ -253,8 +253,8 @@ func TestAMovedRuleContinuesWhereItsSourceStopped(t *testing.T) {
 			s.awaitValues("abcd")
 			settled()
 			now := time.Now()
-			waitOverview(t, s.relay, "both sources are audited", func(v relay.Overview) bool {
-				return !slices.ContainsFunc(v.Sources, func(st relay.Status) bool {
+			waitOverview(t, s.relay, "both sources are audited", func(v status.Overview) bool {
+				return !slices.ContainsFunc(v.Sources, func(st status.Status) bool {
 					if len(st.Problems) > 0 {
 						t.Fatalf("%s lists %+v", st.Name, st.Problems)
 					}
@@ -284,7 +284,7 @@ func TestSeveralRulesMoveBesideANewTable(t *testing.T) {
 
 	s.configure("", "sources:"+entry("old", s.rule("kept", "")+", "+moved))
 	s.relay = start(t, s.Site, s.options)
-	waitOverview(t, s.relay, "it has caught up", func(v relay.Overview) bool { return v.Sources[0].CaughtUp })
+	waitOverview(t, s.relay, "it has caught up", func(v status.Overview) bool { return v.Sources[0].CaughtUp })
 	s.exec("INSERT INTO moving (v) VALUES ('a')")
 	s.awaitValues("a")
 	stop(t, s.relay)
@@ -294,7 +294,7 @@ func TestSeveralRulesMoveBesideANewTable(t *testing.T) {
 	s.configure("", "sources:"+entry("old", s.rule("kept", ""))+entry("new", moved+", "+other("new")))
 	s.relay = start(t, s.Site, s.options)
 	s.awaitValues("ab")
-	waitOverview(t, s.relay, "the new table's row is reported", func(v relay.Overview) bool {
+	waitOverview(t, s.relay, "the new table's row is reported", func(v status.Overview) bool {
 		losses := v.Sources[1].PossibleLosses
 		return len(losses) == 1 && slices.Equal(losses[0].Tables, []string{s.Database() + ".new"})
 	})
@@ -377,7 +377,7 @@ func TestRestoringARuleDoesNotHideTheRowsThatWereIgnored(t *testing.T) {
 	// This relay passes over the row. It normally stops before it has examined the gap.
 	s.withRules(", start: snapshot", s.rule("moving", ", otherwise: ignore, when_not: {v: [w]}"))
 	s.relay = start(t, s.Site, s.options)
-	waitStatus(t, s.relay, "it has passed the row", func(st relay.Status) bool { return st.Ready && st.CaughtUp })
+	waitStatus(t, s.relay, "it has passed the row", func(st status.Status) bool { return st.Ready && st.CaughtUp })
 	stop(t, s.relay)
 
 	s.withRules(", start: snapshot", s.rule("moving", ""))

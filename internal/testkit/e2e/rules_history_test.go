@@ -8,9 +8,9 @@ import (
 	"testing"
 
 	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 func inBothModes(t *testing.T, test func(t *testing.T, polls bool)) {
@@ -70,8 +70,8 @@ func TestVerifyKnowsARowThatAnOperatorSkipped(t *testing.T) {
 	r := start(t, s, e2e.RelayOptions{})
 	large := strings.NewReplacer("orders_outbox", "large", `'{"by": "hand"}'`, "JSON_QUOTE(TO_BASE64(RANDOM_BYTES(1024)))")
 	sandbox.Require(t, s.ExecMany(t.Context(), large.Replace(e2e.InsertStatement(goodRow("k")))))
-	var halt *relay.HaltStatus
-	waitStatus(t, r, "it halts", func(st relay.Status) bool {
+	var halt *status.Halt
+	waitStatus(t, r, "it halts", func(st status.Status) bool {
 		halt = st.Halt
 		return halt != nil
 	})

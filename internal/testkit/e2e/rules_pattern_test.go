@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 	"outbox-relay/relay/relaytest"
 )
 
@@ -91,7 +91,7 @@ func TestTablesOfAPatternAreTakenAsTheyAppear(t *testing.T) {
 			}
 			exec("CREATE TABLE %s.events_bad (id INT PRIMARY KEY)", two)
 			exec("INSERT INTO %s.events_bad VALUES (1)", two)
-			waitStatus(t, r, "it halts and names the table", func(st relay.Status) bool {
+			waitStatus(t, r, "it halts and names the table", func(st status.Status) bool {
 				return st.HaltReason == "columns" && strings.Contains(st.Halted, two+".events_bad has no column")
 			})
 			stop(t, r)
@@ -119,7 +119,7 @@ func TestASnapshotReadsTheTablesOfAPattern(t *testing.T) {
 		}
 	}
 	r := start(t, s, e2e.RelayOptions{Args: []string{"--set", "source.start=snapshot"}})
-	waitStatus(t, r, "the snapshot has ended", func(relay.Status) bool { return strings.Contains(r.Log(), `msg="snapshot ends`) })
+	waitStatus(t, r, "the snapshot has ended", func(status.Status) bool { return strings.Contains(r.Log(), `msg="snapshot ends`) })
 	waitMarked(t, s, r)
 	stop(t, r)
 	n := map[string]int{}

@@ -6,9 +6,9 @@ import (
 
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 // ruleEdits returns the site's configuration without the rule of a table, and with that rule as status advises to
@@ -110,7 +110,7 @@ func TestRemovingARuleReportsAnInsertInStatementFormat(t *testing.T) {
 	waitActive(t, r)
 	sandbox.Require(t, s.ExecMany(t.Context(), "SET binlog_format = STATEMENT; "+
 		strings.Replace(e2e.InsertStatement(goodRow("k")), "orders_outbox", "removed", 1)))
-	waitStatus(t, r, "it halts", func(st relay.Status) bool { return st.Halt != nil })
+	waitStatus(t, r, "it halts", func(st status.Status) bool { return st.Halt != nil })
 
 	reload(t, r, strings.Replace(configOf(t, r), "  - {table: "+s.Database()+".removed", "#", 1), true)
 	onlyLoss(t, r, loss.UnwatchedTable)

@@ -12,9 +12,9 @@ import (
 
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 // renameSite cleans up and audits the tables first and other, which share a topic.
@@ -219,8 +219,8 @@ func TestAPurgeBetweenARenameAndItsRuleIsAPossibleLoss(t *testing.T) {
 	sandbox.Require(t, m.PurgeAllBut(t.Context(), 1))
 	s.restart(".first,", ".second,")
 	s.expect("a", "x", "b")
-	waitStatus(t, s.relay, "the loss is listed", func(st relay.Status) bool {
-		return slices.ContainsFunc(st.PossibleLosses, func(l relay.PossibleLoss) bool {
+	waitStatus(t, s.relay, "the loss is listed", func(st status.Status) bool {
+		return slices.ContainsFunc(st.PossibleLosses, func(l status.PossibleLoss) bool {
 			return string(l.Reason) == string(loss.Purged)
 		})
 	})
@@ -241,7 +241,7 @@ func TestACatchUpOutlastsMigrationsAndACrash(t *testing.T) {
 	s.write("other", "y")
 	s.exec("ALTER TABLE other DROP spare")
 	s.reload(".first,", ".second,")
-	waitStatus(t, s.relay, "the position has moved back", func(relay.Status) bool {
+	waitStatus(t, s.relay, "the position has moved back", func(status.Status) bool {
 		return strings.Contains(s.relay.LogTail(50), "continuing a renamed table")
 	})
 	commandSays(t, s.relay, 0, "", "pause") // which waits for a save
@@ -249,7 +249,7 @@ func TestACatchUpOutlastsMigrationsAndACrash(t *testing.T) {
 	s.relay.Kill()
 
 	s.relay = start(t, s.Site, s.options)
-	waitStatus(t, s.relay, "it is still paused", func(st relay.Status) bool { return st.Cause == "paused" })
+	waitStatus(t, s.relay, "it is still paused", func(st status.Status) bool { return st.Cause == "paused" })
 	commandSays(t, s.relay, 0, "", "resume")
 	s.expect("a", "x", "b", "c", "y")
 	s.expectAllWell("second")
@@ -267,7 +267,7 @@ func TestTheAuditKeepsItsPlaceInARenamedTable(t *testing.T) {
 		s.audited()
 		s.reload(".first,", ".second,")
 		s.expect("a", "b")
-		st := s.awaitAudit("has found the row", func(a *relay.AuditStatus) bool { return a.Checked >= 3 })
+		st := s.awaitAudit("has found the row", func(a *status.Audit) bool { return a.Checked >= 3 })
 		if a := st.Audit; a.Missing != 1 || a.Unknown != 0 {
 			t.Errorf("the audit reports %+v", a)
 		}
@@ -282,7 +282,7 @@ func TestRowsThatAreUnmarkedAtARenameAreMarkedOnceTheRuleFollows(t *testing.T) {
 	s.exec("RENAME TABLE first TO second")
 	commandSays(t, s.relay, 0, "", "resume")
 	s.expect("a", "b")
-	waitStatus(t, s.relay, "the table is listed", func(st relay.Status) bool {
+	waitStatus(t, s.relay, "the table is listed", func(st status.Status) bool {
 		return slices.ContainsFunc(st.Problems, func(p problem.Problem) bool { return strings.Contains(p.What, ".first") })
 	})
 	s.reload(".first,", ".second,")

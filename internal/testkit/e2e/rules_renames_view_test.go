@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
-	"outbox-relay/relay"
 )
 
 // renameBehindView lets the application keep writing to the old name.
@@ -20,7 +20,7 @@ func TestAViewUnderTheOldNameDoesNotStopARunningRelay(t *testing.T) {
 		s.expectVerified(1)
 		s.exec(renameBehindView)
 		s.write("first", "b")
-		waitStatus(t, s.relay, "it has noticed the view", func(st relay.Status) bool {
+		waitStatus(t, s.relay, "it has noticed the view", func(st status.Status) bool {
 			return strings.Contains(strings.Join(st.Warnings, " "), "is a view")
 		})
 		s.write("other", "x")

@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 	"outbox-relay/relay/relaytest"
 )
 
@@ -23,8 +23,8 @@ func control(t *testing.T, r *e2e.Relay, path string) {
 
 func waitPaused(t *testing.T, r *e2e.Relay) {
 	t.Helper()
-	waitStatus(t, r, "it is paused, with nothing in flight and no connection to the source", func(s relay.Status) bool {
-		return s.Role == relay.RoleActive && s.Cause == relay.CausePaused && s.Sink.InFlightRecords == 0 && s.Sink.InFlightTransactions == 0 && !s.Source.Connected
+	waitStatus(t, r, "it is paused, with nothing in flight and no connection to the source", func(s status.Status) bool {
+		return s.Role == status.RoleActive && s.Cause == status.CausePaused && s.Sink.InFlightRecords == 0 && s.Sink.InFlightTransactions == 0 && !s.Source.Connected
 	})
 }
 
@@ -57,7 +57,7 @@ func TestRowsOfAPauseArePublishedAfterIt(t *testing.T) {
 			r.Kill()
 			r = start(t, s, e2e.RelayOptions{})
 			waitPaused(t, r)
-			waitStatus(t, r, "the lag is that of what was written in the pause", func(st relay.Status) bool {
+			waitStatus(t, r, "the lag is that of what was written in the pause", func(st status.Status) bool {
 				return st.LagSeconds >= time.Since(written).Seconds()-1
 			})
 			if after, _ := deliveries(t, s); total(after) != total(before) || after["paused"] != 0 {
@@ -95,7 +95,7 @@ func TestAPauseDuringAnOutageOfKafka(t *testing.T) {
 	proxy := k.Broker(1).Proxy()
 	proxy.Freeze()
 	insert(t, s, e2e.Row{Kind: "order", Key: "handed"})
-	waitStatus(t, r, "a record is in flight", func(s relay.Status) bool { return s.Sink.InFlightRecords == 1 })
+	waitStatus(t, r, "a record is in flight", func(s status.Status) bool { return s.Sink.InFlightRecords == 1 })
 	control(t, r, "/pause")
 	insert(t, s, e2e.Row{Kind: "order", Key: "paused"})
 	proxy.Thaw()
@@ -124,7 +124,7 @@ func TestPausesDuringASnapshot(t *testing.T) {
 			const rows = 120_000
 			insertMany(t, s, rows)
 			r := start(t, s, e2e.RelayOptions{Args: []string{"--set", "source.start=snapshot"}})
-			waitStatus(t, r, "it is active", func(st relay.Status) bool { return st.Role == relay.RoleActive })
+			waitStatus(t, r, "it is active", func(st status.Status) bool { return st.Role == status.RoleActive })
 			ended := func() bool { return strings.Contains(r.Log(), `msg="snapshot ends`) }
 			pauses := 0
 			for ; !ended() && pauses < 4; pauses++ {
@@ -141,7 +141,7 @@ func TestPausesDuringASnapshot(t *testing.T) {
 			if pauses < 2 {
 				t.Errorf("only %d pauses before the snapshot ended", pauses)
 			}
-			waitStatus(t, r, "the snapshot has ended", func(relay.Status) bool { return ended() })
+			waitStatus(t, r, "the snapshot has ended", func(status.Status) bool { return ended() })
 			waitMarked(t, s, r)
 			stop(t, r)
 			if got, _ := deliveries(t, s); total(got) != rows+1 {

@@ -7,9 +7,9 @@ import (
 	"strings"
 	"testing"
 
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 	"outbox-relay/relay/relaytest"
 )
 
@@ -89,7 +89,7 @@ func TestReloadsUnderLoadLoseAndRepeatNothing(t *testing.T) {
 			config := configOf(t, r)
 			for i := range *reloads {
 				reload(t, r, withRevision(config, i), true)
-				waitStatus(t, r, "the new rules have published", func(st relay.Status) bool { return !st.LastAckedAt.IsZero() })
+				waitStatus(t, r, "the new rules have published", func(st status.Status) bool { return !st.LastAckedAt.IsZero() })
 			}
 			if err := load.Stop().Err; err != nil {
 				t.Fatal(err)
@@ -161,7 +161,7 @@ func TestReloadEndsAHaltAndKeepsAPause(t *testing.T) {
 	s := site(t, e2e.SiteOptions{})
 	r := start(t, s, e2e.RelayOptions{})
 	insert(t, s, e2e.Row{Kind: "not a topic", Key: "halts"})
-	waitStatus(t, r, "the relay halts", func(st relay.Status) bool { return st.Halted != "" })
+	waitStatus(t, r, "the relay halts", func(st status.Status) bool { return st.Halted != "" })
 	config := strings.ReplaceAll(configOf(t, r), "{aggregate_type}", "payment")
 	reload(t, r, config, true)
 	waitRelayed(t, s, r)
@@ -173,7 +173,7 @@ func TestReloadEndsAHaltAndKeepsAPause(t *testing.T) {
 		t.Fatal(text, err)
 	}
 	reload(t, r, withRevision(config, 1), true)
-	waitStatus(t, r, "the relay is still paused", func(st relay.Status) bool {
-		return st.Role == relay.RoleActive && st.Cause == relay.CausePaused
+	waitStatus(t, r, "the relay is still paused", func(st status.Status) bool {
+		return st.Role == status.RoleActive && st.Cause == status.CausePaused
 	})
 }

@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 	"outbox-relay/relay/relaytest"
 )
 
@@ -78,8 +78,8 @@ func TestKafkaDiesWithBatchesInFlight(t *testing.T) {
 	for i := range 60 {
 		rows = append(rows, e2e.Row{Kind: []string{"order", "payment", "shipment"}[i%3], Key: fmt.Sprint("key-", i%7)})
 	}
-	inFlight := func(n int) func(relay.Status) bool {
-		return func(s relay.Status) bool { return s.Sink.InFlightRecords >= n }
+	inFlight := func(n int) func(status.Status) bool {
+		return func(s status.Status) bool { return s.Sink.InFlightRecords >= n }
 	}
 
 	// The broker never saw the batches.

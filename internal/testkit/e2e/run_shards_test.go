@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 // A short campaign: one of three servers freezes and dies, and the rows of the others arrive as before. Times are not judged tightly here: what waits
@@ -60,7 +60,7 @@ func startShards(t *testing.T, s *e2e.Shards) *e2e.Relay {
 	return r
 }
 
-func waitOverview(t *testing.T, r *e2e.Relay, what string, ok func(relay.Overview) bool) {
+func waitOverview(t *testing.T, r *e2e.Relay, what string, ok func(status.Overview) bool) {
 	t.Helper()
 	if err := r.WaitOverview(testContext(t), what, ok); err != nil {
 		t.Fatalf("%v\n%s", err, r.LogTail(30))
@@ -74,8 +74,8 @@ func write(t *testing.T, x *e2e.Shard, n int) {
 	}
 }
 
-// poison writes a row that no rule takes: its topic has a name that Kafka refuses.
-func poison(t *testing.T, x *e2e.Shard) {
+// insertPoison writes a row that no rule takes: its topic has a name that Kafka refuses.
+func insertPoison(t *testing.T, x *e2e.Shard) {
 	t.Helper()
 	noise := make([]byte, 2_000_000) // too large for the topic even after compression
 	rand.Read(noise)
@@ -95,33 +95,33 @@ func TestSourcesHaltPauseAndFailForThemselves(t *testing.T) {
 	}
 	r := startShards(t, s)
 	name := func(i int) string { return s.Shard(i).Name }
-	is := func(i int, ok func(relay.Status) bool) func(relay.Overview) bool {
-		return func(v relay.Overview) bool {
+	is := func(i int, ok func(status.Status) bool) func(status.Overview) bool {
+		return func(v status.Overview) bool {
 			st, found := e2e.SourceOf(v, name(i))
 			return found && ok(st)
 		}
 	}
-	waitOverview(t, r, "the third fails", is(2, func(st relay.Status) bool { return st.Cause == "failed" && strings.Contains(st.Reason, "denied") }))
-	waitOverview(t, r, "the fourth is ready", is(3, func(st relay.Status) bool { return st.Ready && st.CaughtUp }))
-	poison(t, s.Shard(0))
-	waitOverview(t, r, "the first halts", is(0, func(st relay.Status) bool { return st.HaltReason == "poison" }))
-	waitOverview(t, r, "the second is ready", is(1, func(st relay.Status) bool { return st.Ready }))
+	waitOverview(t, r, "the third fails", is(2, func(st status.Status) bool { return st.Cause == "failed" && strings.Contains(st.Reason, "denied") }))
+	waitOverview(t, r, "the fourth is ready", is(3, func(st status.Status) bool { return st.Ready && st.CaughtUp }))
+	insertPoison(t, s.Shard(0))
+	waitOverview(t, r, "the first halts", is(0, func(st status.Status) bool { return st.HaltReason == "poison" }))
+	waitOverview(t, r, "the second is ready", is(1, func(st status.Status) bool { return st.Ready }))
 	if code, text, err := r.Control(testContext(t), "/pause?source="+name(1)); err != nil || code != http.StatusOK || text != "shards-"+name(1)+": paused" {
 		t.Errorf("%d %q: %v", code, text, err)
 	}
 	for i := range 20 {
 		write(t, s.Shard(3), i)
 	}
-	waitOverview(t, r, "the fourth has published", is(3, func(st relay.Status) bool {
+	waitOverview(t, r, "the fourth has published", is(3, func(st status.Status) bool {
 		return st.CaughtUp && !st.LastAckedAt.IsZero() && st.Sink.InFlightRecords == 0
 	}))
-	waitOverview(t, r, "all say what they are", func(v relay.Overview) bool {
-		return !v.Ready && is(0, func(st relay.Status) bool { return st.Cause == relay.CauseHalted })(v) && is(1, func(st relay.Status) bool { return st.Cause == relay.CausePaused })(v)
+	waitOverview(t, r, "all say what they are", func(v status.Overview) bool {
+		return !v.Ready && is(0, func(st status.Status) bool { return st.Cause == status.CauseHalted })(v) && is(1, func(st status.Status) bool { return st.Cause == status.CausePaused })(v)
 	})
 	if err := s.Shard(2).Exec(testContext(t), "ALTER USER relay IDENTIFIED BY 'relay'"); err != nil {
 		t.Fatal(err)
 	}
-	waitOverview(t, r, "the third works once it is let in", is(2, func(st relay.Status) bool { return st.Ready && st.Role == relay.RoleActive }))
+	waitOverview(t, r, "the third works once it is let in", is(2, func(st status.Status) bool { return st.Ready && st.Role == status.RoleActive }))
 	if code, _, err := r.Stop(testContext(t)); err != nil || code != 0 {
 		t.Errorf("stopped with code %d: %v", code, err)
 	}
@@ -132,9 +132,9 @@ func TestOnHaltExitEndsTheProcessOfSeveralSources(t *testing.T) {
 	t.Parallel()
 	s := newShards(t, 2, "on_halt: exit")
 	r := startShards(t, s)
-	waitOverview(t, r, "both are ready", func(v relay.Overview) bool { return v.Ready && len(v.Sources) == 2 })
+	waitOverview(t, r, "both are ready", func(v status.Overview) bool { return v.Ready && len(v.Sources) == 2 })
 	write(t, s.Shard(1), 1)
-	poison(t, s.Shard(0))
+	insertPoison(t, s.Shard(0))
 	if code, err := r.WaitExit(testContext(t)); err != nil || code != 4 {
 		t.Fatalf("ended with code %d, want 4: %v\n%s", code, err, r.LogTail(20))
 	}
@@ -153,7 +153,7 @@ func TestCommandsOfSeveralSources(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	waitOverview(t, r, "both are ready", func(v relay.Overview) bool { return v.Ready && len(v.Sources) == 2 })
+	waitOverview(t, r, "both are ready", func(v status.Overview) bool { return v.Ready && len(v.Sources) == 2 })
 	write(t, s.Shard(0), 1)
 	run := func(want int, texts []string, args ...string) {
 		t.Helper()

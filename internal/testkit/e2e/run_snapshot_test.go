@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 	"outbox-relay/relay/relaytest"
 )
 
@@ -26,8 +26,8 @@ func fill(t *testing.T, s *e2e.Site, rows int) {
 // waitRead waits until a snapshot has ended.
 func waitRead(t *testing.T, r *e2e.Relay) {
 	t.Helper()
-	waitStatus(t, r, "the snapshot has ended", func(st relay.Status) bool {
-		return st.Role == relay.RoleActive && st.Source.Connected && st.Snapshot == nil
+	waitStatus(t, r, "the snapshot has ended", func(st status.Status) bool {
+		return st.Role == status.RoleActive && st.Source.Connected && st.Snapshot == nil
 	})
 }
 
@@ -96,7 +96,7 @@ func TestAGapIsFilledByASnapshot(t *testing.T) {
 			purge(t, o.MySQL)
 			insert(t, s, three...)
 			r = start(t, s, e2e.RelayOptions{Args: []string{"--set", "source.on_gap=snapshot"}})
-			waitStatus(t, r, "the snapshot is over", func(st relay.Status) bool { return st.CaughtUp })
+			waitStatus(t, r, "the snapshot is over", func(st status.Status) bool { return st.CaughtUp })
 			waitMarked(t, s, r)
 			judgeSnapshot(t, s, 1)
 			for _, want := range []string{"source.on_gap: snapshot", "snapshot ends"} {
@@ -211,7 +211,7 @@ func TestAPauseAmidASnapshot(t *testing.T) {
 	slow := sandbox.RunProxy(t, sandbox.SharedMySQL(t).Addr())
 	slow.Delay(30 * time.Millisecond)
 	r := start(t, s, e2e.RelayOptions{Source: slow.Addr(), RuleConfig: ", snapshot: {chunk: 10}"})
-	waitStatus(t, r, "rows are read", func(st relay.Status) bool { return st.Snapshot != nil && st.Snapshot.Rows > 0 })
+	waitStatus(t, r, "rows are read", func(st status.Status) bool { return st.Snapshot != nil && st.Snapshot.Rows > 0 })
 	control(t, r, "/pause")
 	waitPaused(t, r)
 	st, err := r.Status(testContext(t))
@@ -241,7 +241,7 @@ func TestAPoisonRowAmidASnapshot(t *testing.T) {
 			}
 			s.First = "snapshot"
 			r := start(t, s, e2e.RelayOptions{})
-			waitStatus(t, r, "the relay stands still with nothing in flight", func(st relay.Status) bool {
+			waitStatus(t, r, "the relay stands still with nothing in flight", func(st status.Status) bool {
 				return st.HaltReason == "poison" && st.Sink.InFlightRecords == 0 && st.Sink.InFlightTransactions == 0
 			})
 			st, err := r.Status(testContext(t))

@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 	"outbox-relay/relay/relaytest"
 )
 
@@ -30,7 +30,7 @@ func TestSIGTERMUnderLoadLosesAndRepeatsNothing(t *testing.T) {
 	const restarts = 5
 	for i := range restarts {
 		r := start(t, s, e2e.RelayOptions{})
-		waitStatus(t, r, "records were acknowledged", func(st relay.Status) bool { return !st.LastAckedAt.IsZero() })
+		waitStatus(t, r, "records were acknowledged", func(st status.Status) bool { return !st.LastAckedAt.IsZero() })
 		time.Sleep(time.Duration(100+150*i) * time.Millisecond) // a moment of its own each time, in the middle of the load
 		if took := stop(t, r); took > stopTime {
 			t.Errorf("stopping took %v", took)
@@ -66,7 +66,7 @@ func TestSIGTERMWhileKafkaIsFrozen(t *testing.T) {
 	for range 20 {
 		insert(t, s, three...)
 	}
-	waitStatus(t, r, "records are in flight", func(st relay.Status) bool { return st.Sink.InFlightRecords == 60 })
+	waitStatus(t, r, "records are in flight", func(st status.Status) bool { return st.Sink.InFlightRecords == 60 })
 	if took := stop(t, r); took > stopTime+slack {
 		t.Errorf("stopping took %v", took)
 	}
@@ -88,14 +88,14 @@ func TestSIGTERMWhileMySQLIsFrozen(t *testing.T) {
 		r := start(t, s, e2e.RelayOptions{})
 		waitActive(t, r)
 		insert(t, s, three...)
-		waitStatus(t, r, "the records are acknowledged", func(st relay.Status) bool {
+		waitStatus(t, r, "the records are acknowledged", func(st status.Status) bool {
 			return !st.LastAckedAt.IsZero() && st.Sink.InFlightTransactions == 0
 		})
 		if err := m.Pause(); err != nil {
 			t.Fatal(err)
 		}
 		if frozen > 0 {
-			waitStatus(t, r, "the activity lock has run out", func(st relay.Status) bool { return !st.LeaseHeld })
+			waitStatus(t, r, "the activity lock has run out", func(st status.Status) bool { return !st.LeaseHeld })
 		}
 		if took := stop(t, r); took > stopTime+slack {
 			t.Errorf("frozen for %v, stopping took %v", frozen, took)

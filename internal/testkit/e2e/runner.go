@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/support/async"
-	"outbox-relay/relay"
 	"outbox-relay/relay/relaytest"
 )
 
@@ -170,8 +170,8 @@ func (r *runner) startConnected(ctx context.Context) error {
 	if err := r.startRelay(ctx); err != nil {
 		return err
 	}
-	return r.relay.WaitStatus(ctx, "the relay is connected", func(s relay.Status) bool {
-		return s.Source.Connected && s.Role == relay.RoleActive
+	return r.relay.WaitStatus(ctx, "the relay is connected", func(s status.Status) bool {
+		return s.Source.Connected && s.Role == status.RoleActive
 	})
 }
 

@@ -16,8 +16,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/sandbox"
-	status "outbox-relay/relay"
 	"outbox-relay/relay/relaytest"
 )
 

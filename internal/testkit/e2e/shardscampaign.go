@@ -9,8 +9,8 @@ import (
 	"sync"
 	"time"
 
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/sandbox"
-	status "outbox-relay/relay"
 	"outbox-relay/relay/relaytest"
 )
 

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 	"outbox-relay/relay/relaytest"
 )
 
@@ -138,7 +138,7 @@ func snapshotLife(ctx context.Context, r *Relay, res *SnapshotResult, rows int64
 			return false, fmt.Errorf("it ended by itself with code %d", r.ExitCode())
 		}
 		st, err := r.Status(ctx)
-		if err != nil || st.Role != relay.RoleActive {
+		if err != nil || st.Role != status.RoleActive {
 			return false, nil
 		}
 		if st.Snapshot == nil {

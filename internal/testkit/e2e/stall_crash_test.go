@@ -11,10 +11,10 @@ import (
 	"testing"
 	"time"
 
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 	"outbox-relay/relay/relaytest"
 )
 
@@ -81,7 +81,7 @@ func TestStallSurvivesKills(t *testing.T) {
 		kinds = append(kinds, fmt.Sprint("late", late.Add(1)-1))
 		s.createKind(kinds[len(kinds)-1], 2)
 	}
-	alarmed := func(st relay.Status) bool {
+	alarmed := func(st status.Status) bool {
 		if len(st.PossibleLosses) > 0 {
 			t.Fatalf("false alarm: %+v", st.PossibleLosses)
 		}
@@ -91,14 +91,14 @@ func TestStallSurvivesKills(t *testing.T) {
 		r := s.start("action: mark")
 		if kill%killsPerStall != 3 { // the others may die while they read the binlog again
 			waitOthersStored(t, s.Site, r)
-			waitStatus(t, r, "the status says that marking waits", func(st relay.Status) bool {
+			waitStatus(t, r, "the status says that marking waits", func(st status.Status) bool {
 				return st.Stall != nil && st.Stall.MarkingWaits
 			})
 		}
 		if kill%killsPerStall == 1 {
 			endStall()
 			duringCatchUp++
-			waitStatus(t, r, "the topic recovers", func(st relay.Status) bool {
+			waitStatus(t, r, "the topic recovers", func(st status.Status) bool {
 				n, _ := r.Metric(t.Context(),
 					fmt.Sprintf(`outbox_relay_published_total{source=%q,topic="%[1]s.%s"}`, s.Name, kinds[len(kinds)-1]))
 				return alarmed(st) || n > 0
@@ -117,7 +117,7 @@ func TestStallSurvivesKills(t *testing.T) {
 	s.expect("SELECT COUNT(*) FROM orders_outbox "+
 		"WHERE (status = 'FAILED') <> (aggregate_type = '"+e2e.PoisonKind+"')", "0")
 	audit := s.awaitQuietAudit(r)
-	waitStatus(t, r, "the relay is ready", func(st relay.Status) bool { return alarmed(st) || st.Ready })
+	waitStatus(t, r, "the relay is ready", func(st status.Status) bool { return alarmed(st) || st.Ready })
 
 	report := judgeStall(t, s.Site, sandbox.SharedKafka(t).Addrs(), relaytest.Options{Restarts: *stallKills}, kinds...)
 	repeated := s.longestRepeat("order")
@@ -201,7 +201,7 @@ func benchStall(b *testing.B, missing int) {
 	createOn(b, k, s.Name+".payment", last, 1, 1, 1)
 	r, err := s.Start(ctx, e2e.RelayOptions{})
 	sandbox.Require(b, err)
-	sandbox.Require(b, r.WaitStatus(ctx, "it is ready", func(st relay.Status) bool { return st.Ready && st.CaughtUp }))
+	sandbox.Require(b, r.WaitStatus(ctx, "it is ready", func(st status.Status) bool { return st.Ready && st.CaughtUp }))
 
 	var stalled atomic.Bool
 	stopLoad := writeThirds(b, s, *stallRate, func() string {
@@ -218,7 +218,7 @@ func benchStall(b *testing.B, missing int) {
 		sandbox.Require(b, k.Broker(3).Stop(ctx))
 	}
 	during, rate := measure(length)
-	var st relay.Status
+	var st status.Status
 	if !sandbox.Within(time.Minute, func() bool { // a short stall on a busy machine may not have been noticed yet
 		st, err = r.Status(ctx)
 		return err == nil && st.Stall != nil && st.Stall.OthersFlow && !st.Ready
@@ -237,7 +237,7 @@ func benchStall(b *testing.B, missing int) {
 	if missing == 0 {
 		sandbox.Require(b, k.Broker(3).Start(ctx))
 	}
-	sandbox.Require(b, r.WaitStatus(ctx, "the stall is over", func(st relay.Status) bool { return st.Stall == nil }))
+	sandbox.Require(b, r.WaitStatus(ctx, "the stall is over", func(st status.Status) bool { return st.Stall == nil }))
 	catchUp := time.Since(recovered)
 	stopLoad()
 	sandbox.Require(b, s.WaitRelayed(ctx, r))

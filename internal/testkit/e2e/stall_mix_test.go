@@ -11,9 +11,9 @@ import (
 
 	"github.com/IBM/sarama"
 
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 	"outbox-relay/relay/relaytest"
 )
 
@@ -49,7 +49,7 @@ func TestAStandbyTakesOverAStallWithXABranches(t *testing.T) {
 			s.add("order", "b")
 			s.awaitRecords(r, "order", 2)
 			waitWaiting(t, s.Site, r, "late", 1)
-			waitStatus(t, r, "the stall is stored", func(relay.Status) bool { return checkpointOf(t, r).Stalled != nil })
+			waitStatus(t, r, "the stall is stored", func(status.Status) bool { return checkpointOf(t, r).Stalled != nil })
 			stop(t, r)
 
 			commit("open")
@@ -76,7 +76,7 @@ func TestAStandbyTakesOverAStallWithXABranches(t *testing.T) {
 // haltedAt waits for a halt and returns its position.
 func haltedAt(t *testing.T, r *e2e.Relay) (position string) {
 	t.Helper()
-	waitStatus(t, r, "a halt", func(st relay.Status) bool {
+	waitStatus(t, r, "a halt", func(st status.Status) bool {
 		if st.Halt != nil {
 			position = st.Halt.Position
 		}
@@ -147,7 +147,7 @@ func TestStatusSaysThatAStallHasStoppedAMarkedSnapshot(t *testing.T) {
 	s.First = "snapshot"
 	s.add("typo", "a")
 	s.fill(4, "'order'")
-	waitStatus(t, s.start("action: mark"), "the snapshot waits", func(st relay.Status) bool {
+	waitStatus(t, s.start("action: mark"), "the snapshot waits", func(st status.Status) bool {
 		return st.Stall != nil && !st.Stall.OthersFlow && strings.Contains(st.Stall.Blocked, "the snapshot is waiting")
 	})
 }

@@ -11,22 +11,22 @@ import (
 
 	"github.com/IBM/sarama"
 
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 	"outbox-relay/relay/relaytest"
 )
 
 // waitWaiting waits until a number of rows wait for the site's topic of that kind, and returns the status.
-func waitWaiting(t *testing.T, s *e2e.Site, r *e2e.Relay, kind string, rows int) (status relay.Status) {
+func waitWaiting(t *testing.T, s *e2e.Site, r *e2e.Relay, kind string, rows int) (state status.Status) {
 	t.Helper()
-	waitStatus(t, r, fmt.Sprint(rows, " rows wait for ", kind), func(st relay.Status) bool {
-		status = st
-		return st.Stall != nil && slices.ContainsFunc(st.Stall.Topics, func(x relay.StalledTopic) bool {
+	waitStatus(t, r, fmt.Sprint(rows, " rows wait for ", kind), func(st status.Status) bool {
+		state = st
+		return st.Stall != nil && slices.ContainsFunc(st.Stall.Topics, func(x status.StalledTopic) bool {
 			return x.Topic == s.Name+"."+kind && x.Rows == rows
 		})
 	})
-	return status
+	return state
 }
 
 // waitOthersStored waits until the stored checkpoint says that the other topics are published up to now.
@@ -34,7 +34,7 @@ func waitOthersStored(t *testing.T, s *e2e.Site, r *e2e.Relay) {
 	t.Helper()
 	executed, err := s.Executed(testContext(t))
 	sandbox.Require(t, err)
-	waitStatus(t, r, "the other topics are stored through "+executed.String(), func(relay.Status) bool {
+	waitStatus(t, r, "the other topics are stored through "+executed.String(), func(status.Status) bool {
 		c := checkpointOf(t, r)
 		return c != nil && c.Stalled != nil && c.Stalled.Through.ContainsSet(executed)
 	})
@@ -93,7 +93,7 @@ SELECT '%s', n %% 3, 'Large', JSON_OBJECT('n', n, 'note', REPEAT('x', 20000)), U
 
 func (s markSite) awaitRecords(r *e2e.Relay, kind string, n int) {
 	s.t.Helper()
-	waitStatus(s.t, r, fmt.Sprint(n, " records of ", kind), func(relay.Status) bool {
+	waitStatus(s.t, r, fmt.Sprint(n, " records of ", kind), func(status.Status) bool {
 		return len(committedMessages(s.t, s.Name+"."+kind)) >= n
 	})
 }
@@ -105,7 +105,7 @@ const stallAudit = "audit: {enabled: true, delay: 1s}"
 func (s markSite) awaitQuietAudit(r *e2e.Relay) (summary string) {
 	s.t.Helper()
 	now := time.Now()
-	waitStatus(s.t, r, "the audit has caught up", func(st relay.Status) bool {
+	waitStatus(s.t, r, "the audit has caught up", func(st status.Status) bool {
 		if len(st.PossibleLosses) > 0 {
 			s.t.Fatalf("false alarm: %+v", st.PossibleLosses)
 		}
@@ -131,7 +131,7 @@ func TestOneRowForAMissingTopicDoesNotStopTheOthers(t *testing.T) {
 	if x := st.Stall; st.Ready || !x.OthersFlow || *x.RoomBytes <= 0 || *x.RoomBytes >= 5<<30 || st.LagSeconds <= 0 {
 		t.Errorf("status %+v, stall %+v", st, x)
 	}
-	waitStatus(t, r, "the binlog headroom", func(st relay.Status) bool {
+	waitStatus(t, r, "the binlog headroom", func(st status.Status) bool {
 		return st.Stall != nil && st.Stall.HeadroomSeconds != nil
 	})
 	waitOthersStored(t, s.Site, r)
@@ -145,7 +145,7 @@ func TestOneRowForAMissingTopicDoesNotStopTheOthers(t *testing.T) {
 	s.add("late", "1")
 	s.await(statusCounts, "1 FAILED,904 PUBLISHED")
 	s.judgeKinds(relaytest.Options{}, "order", "late") // nothing is repeated
-	waitStatus(t, r, "no trace of the stall", func(st relay.Status) bool {
+	waitStatus(t, r, "no trace of the stall", func(st status.Status) bool {
 		return st.Ready && st.Stall == nil && checkpointOf(t, r).Stalled == nil
 	})
 }
@@ -188,7 +188,7 @@ func TestFullOrFailingSpoolMakesAllTopicsWait(t *testing.T) {
 				s.addLarge("late", 5)
 			}
 			s.add("order", "after")
-			waitStatus(t, r, says, func(st relay.Status) bool {
+			waitStatus(t, r, says, func(st status.Status) bool {
 				return st.Stall != nil && !st.Stall.OthersFlow && strings.Contains(st.Stall.Blocked, says) && !st.CaughtUp
 			})
 			s.createKind("late", 2)
@@ -205,7 +205,7 @@ func TestAStallAndALargeTransactionStayWithinTheSpoolLimit(t *testing.T) {
 	s.addLarge("late", 80)
 	waitOthersStored(t, s.Site, r)
 	s.addLarge("order", 170) // fits only alone
-	waitStatus(t, r, "the transaction waits or is published", func(st relay.Status) bool {
+	waitStatus(t, r, "the transaction waits or is published", func(st status.Status) bool {
 		if len(committedMessages(t, s.Name+".order")) > 0 || st.Halt != nil {
 			t.Fatalf("1.6 MB of waiting rows and a transaction of 3.4 MB were on disk together, or it halted: %+v", st)
 		}
@@ -297,7 +297,7 @@ func TestSkipTopicDoesNotFailAPublishedRow(t *testing.T) {
 	s.awaitRecords(r, "gone", 1)
 	s.deleteKind("gone")
 	s.command(r, "resume")
-	waitStatus(t, r, "the topic is missing again", func(st relay.Status) bool {
+	waitStatus(t, r, "the topic is missing again", func(st status.Status) bool {
 		return st.Stall != nil && st.Stall.Topics[0].SkipCommand != ""
 	})
 	s.command(r, "skip", "--topic", s.Name+".gone")
@@ -418,8 +418,8 @@ func missingSchemaStopsOnlyItsTopic(t *testing.T, registry *sandbox.Registry) {
 	insert(t, s, e2e.Row{Kind: "order", Key: "other"})
 	waitOthersStored(t, s, r)
 	expectDeliveries(t, s, map[string]int{"other": 1})
-	waitStatus(t, r, "four rows wait for their schema", func(st relay.Status) bool {
-		return st.Cause == relay.CauseTopic && st.Stall != nil && st.Stall.OthersFlow && st.Stall.Topics[0].Rows == 4
+	waitStatus(t, r, "four rows wait for their schema", func(st status.Status) bool {
+		return st.Cause == status.CauseTopic && st.Stall != nil && st.Stall.OthersFlow && st.Stall.Topics[0].Rows == 4
 	})
 	registry.Register(t, topic+"-value", "AVRO", avroRecord(`"int"`))
 	waitRelayed(t, s, r)

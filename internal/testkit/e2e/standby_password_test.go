@@ -8,9 +8,9 @@ import (
 	"strings"
 	"testing"
 
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 	"outbox-relay/relay/relaytest"
 )
 
@@ -37,7 +37,7 @@ func TestAStandbyWithAnOldPasswordWaitsForTheNewOne(t *testing.T) {
 			}
 			stop(t, leader)
 			insert(t, s, three...)
-			waitStatus(t, standby, "it reports the password", func(st relay.Status) bool {
+			waitStatus(t, standby, "it reports the password", func(st status.Status) bool {
 				const key = "source.password_file"
 				refused := strings.Contains(st.LeaseErr, key) || strings.Contains(standby.Log(), "cannot log in to the source")
 				return refused && !st.Ready && strings.Contains(st.Reason, key)
@@ -58,7 +58,7 @@ func TestAStandbyDoesNotWaitOutItsLoginBackoffAtATakeover(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := site(t, o)
-			isActive := func(st relay.Status) bool { return st.Role == relay.RoleActive && st.Ready }
+			isActive := func(st status.Status) bool { return st.Role == status.RoleActive && st.Ready }
 			leader := start(t, s, e2e.RelayOptions{})
 			waitStatus(t, leader, "it is active", isActive)
 			standby := start(t, s, e2e.RelayOptions{})

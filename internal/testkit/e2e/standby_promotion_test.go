@@ -7,10 +7,10 @@ import (
 	"testing"
 	"time"
 
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/checklist"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 // demotion is what a promotion makes of the old primary. It always keeps running, and its connections stay open.
@@ -111,7 +111,7 @@ func (p *proxiedPair) writeUntil(what string, ok func() bool) {
 	}
 }
 
-func (p *proxiedPair) status(i int) relay.Status {
+func (p *proxiedPair) status(i int) status.Status {
 	st, err := p.relays[i].Status(p.t.Context())
 	sandbox.Require(p.t, err)
 	return st
@@ -131,7 +131,7 @@ func (p *proxiedPair) hasSettled() bool {
 		if !st.Ready || len(st.Problems) > 0 {
 			return false
 		}
-		if st.Role == relay.RoleActive {
+		if st.Role == status.RoleActive {
 			p.relay = r
 			leaders++
 		}

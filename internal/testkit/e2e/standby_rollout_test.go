@@ -8,9 +8,9 @@ import (
 	"github.com/IBM/sarama"
 
 	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 	"outbox-relay/relay/relaytest"
 )
 
@@ -21,11 +21,11 @@ func startEdited(t *testing.T, s *e2e.Site, r *e2e.Relay, oldNew ...string) *e2e
 }
 
 // settled returns the first status after the start.
-func settled(t *testing.T, r *e2e.Relay) (last relay.Status) {
+func settled(t *testing.T, r *e2e.Relay) (last status.Status) {
 	t.Helper()
-	waitStatus(t, r, "it has checked itself", func(st relay.Status) bool {
+	waitStatus(t, r, "it has checked itself", func(st status.Status) bool {
 		last = st
-		return st.Cause != relay.CauseStarting
+		return st.Cause != status.CauseStarting
 	})
 	return last
 }
@@ -83,7 +83,7 @@ func TestBadRolloutsWaitWhileTheLeaderPublishes(t *testing.T) {
 				t.Fatalf("ready: %t, with the reason %q; want %q", st.Ready, st.Reason, c.reason)
 			}
 			commandSays(t, next, 1, "failed", "check")
-			waitStatus(t, next, "it blames its configuration", func(st relay.Status) bool { return st.Misconfigured })
+			waitStatus(t, next, "it blames its configuration", func(st status.Status) bool { return st.Misconfigured })
 			waitMarked(t, s, leader)
 		})
 	}
@@ -102,7 +102,7 @@ func TestARolloutGoesOnOnceItsMigrationHasRun(t *testing.T) {
 	waitMarked(t, s, leader)
 	later := "tables:\n  - {table: " + s.Database() + ".later, from: latest, after_publish: {action: delete}}\n"
 	next := startEdited(t, s, leader, plainRule, tenantRule, "tables:\n", later)
-	if st := settled(t, next); st.Cause != relay.CauseConfig {
+	if st := settled(t, next); st.Cause != status.CauseConfig {
 		t.Fatalf("before the migration the cause is %q", st.Cause)
 	}
 	sandbox.Require(t, s.ExecMany(t.Context(),
@@ -117,7 +117,7 @@ func TestARolloutThatMendsAHaltCompletes(t *testing.T) {
 	s := site(t, e2e.SiteOptions{MySQLStore: true})
 	leader := start(t, s, e2e.RelayOptions{})
 	insert(t, s, e2e.Row{Kind: "not a topic", Key: "halts"})
-	waitStatus(t, leader, "it halts", func(st relay.Status) bool { return st.Halted != "" })
+	waitStatus(t, leader, "it halts", func(st status.Status) bool { return st.Halted != "" })
 	commandSays(t, leader, 0, "warning  halted", "check")
 	next := startEdited(t, s, leader, "{aggregate_type}", "payment")
 	waitStandby(t, next)
@@ -141,7 +141,7 @@ func TestOnlyARolloutWithAGapPolicyIsReadyAfterAPurge(t *testing.T) {
 		return err == nil && out.Code == 1
 	})
 	leader := start(t, s, e2e.RelayOptions{})
-	waitStatus(t, leader, "it halts", func(st relay.Status) bool { return st.Halted != "" })
+	waitStatus(t, leader, "it halts", func(st status.Status) bool { return st.Halted != "" })
 	same := start(t, s, e2e.RelayOptions{})
 	if settled(t, same).Ready {
 		t.Error("a standby that would halt too is ready")
@@ -167,7 +167,7 @@ func TestAMisconfiguredStandbyTakesOverAndYieldsAtItsHalt(t *testing.T) {
 	}
 	stop(t, leader)
 	insert(t, s, three...)
-	waitStatus(t, bad, "it takes over and halts", func(st relay.Status) bool { return st.Halted != "" })
+	waitStatus(t, bad, "it takes over and halts", func(st status.Status) bool { return st.Halted != "" })
 	waitMarked(t, s, start(t, s, e2e.RelayOptions{}))
 	judge(t, s, relaytest.Options{})
 }
@@ -182,16 +182,16 @@ func TestAStandbyWithAFileOfItsOwnWarnsOrYields(t *testing.T) {
 		"--set=checkpoint.table=" + s.Database() + ".other", // so that it cannot find the leader's checkpoint
 	}
 	repeating := start(t, s, e2e.RelayOptions{Args: ownFile})
-	waitStatus(t, repeating, "it warns", func(st relay.Status) bool {
+	waitStatus(t, repeating, "it warns", func(st status.Status) bool {
 		return strings.Contains(strings.Join(st.Warnings, " "), "a failover would publish duplicates")
 	})
 	stop(t, repeating)
 
 	bad := start(t, s, e2e.RelayOptions{Args: append(ownFile, "--set=source.start=snapshot")})
-	waitStatus(t, bad, "it lacks the checkpoint", func(st relay.Status) bool { return st.Cause == relay.CauseCheckpoint })
+	waitStatus(t, bad, "it lacks the checkpoint", func(st status.Status) bool { return st.Cause == status.CauseCheckpoint })
 	stop(t, leader)
 	insert(t, s, three...)
-	waitStatus(t, bad, "it takes over and halts", func(st relay.Status) bool { return st.Halted != "" })
+	waitStatus(t, bad, "it takes over and halts", func(st status.Status) bool { return st.Halted != "" })
 	waitMarked(t, s, start(t, s, e2e.RelayOptions{}))
 	judge(t, s, relaytest.Options{})
 }
@@ -203,7 +203,7 @@ func TestAServerThatIsDownIsNoMisconfiguration(t *testing.T) {
 	mysql := sandbox.RunProxy(t, sandbox.SharedMySQL(t).Addr())
 	mysql.Refuse(true)
 	standby := start(t, s, e2e.RelayOptions{Source: mysql.Addr()})
-	if st := settled(t, standby); st.Cause != relay.CauseSource || st.Misconfigured {
+	if st := settled(t, standby); st.Cause != status.CauseSource || st.Misconfigured {
 		t.Fatalf("the status is %+v", st)
 	}
 	spare := start(t, s, e2e.RelayOptions{
@@ -223,7 +223,7 @@ func TestAnotherRelayWithTheSameNameSaysSo(t *testing.T) {
 	second := startEdited(t, s, leader, "orders_outbox", "other", "shipments_outbox", "another_%",
 		s.CheckpointPath(), s.CheckpointPath()+".other")
 	const want = "another relay is active under the name"
-	if st := settled(t, second); st.Cause != relay.CauseName || !strings.Contains(st.Reason, want) {
+	if st := settled(t, second); st.Cause != status.CauseName || !strings.Contains(st.Reason, want) {
 		t.Errorf("the cause is %q: %s", st.Cause, st.Reason)
 	}
 	commandSays(t, second, 1, want, "check")
@@ -268,7 +268,7 @@ func TestAReloadWithTheSameRulesRetriesAHaltedRow(t *testing.T) {
 	sandbox.Require(t, kafka.CreateTopic(t.Context(), topic, 1, 0, map[string]string{"max.message.bytes": "100"}))
 	r := start(t, s, e2e.RelayOptions{})
 	insert(t, s, e2e.Row{Kind: "small", Key: "large"})
-	waitStatus(t, r, "it halts", func(st relay.Status) bool { return st.Halted != "" })
+	waitStatus(t, r, "it halts", func(st status.Status) bool { return st.Halted != "" })
 	admin, err := kafka.Admin()
 	sandbox.Require(t, err)
 	defer admin.Close()
@@ -299,8 +299,8 @@ func TestAnIdleStandbyKeepsItsKafkaConnection(t *testing.T) {
 	})
 	kafka.Refuse(true)
 	kafka.Cut()
-	waitStatus(t, standby, "it notices the outage", func(st relay.Status) bool {
-		return st.Cause == relay.CauseKafka && !st.Misconfigured
+	waitStatus(t, standby, "it notices the outage", func(st status.Status) bool {
+		return st.Cause == status.CauseKafka && !st.Misconfigured
 	})
 }
 
@@ -312,8 +312,8 @@ func TestAFirstSnapshotMakesTheRelayReadyOnce(t *testing.T) {
 	mysql.Delay(10 * time.Millisecond) // so that polling sees each phase
 	r := start(t, s, e2e.RelayOptions{Source: mysql.Addr(), Args: []string{"--set=source.start=snapshot"}})
 	wasReady := false
-	waitStatus(t, r, "it has caught up", func(st relay.Status) bool {
-		if wasReady && st.Cause == relay.CauseStarting {
+	waitStatus(t, r, "it has caught up", func(st status.Status) bool {
+		if wasReady && st.Cause == status.CauseStarting {
 			t.Fatalf("ready, and then: %s", st.Reason)
 		}
 		wasReady = wasReady || st.Ready

@@ -12,9 +12,9 @@ import (
 	"github.com/IBM/sarama"
 
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 	"outbox-relay/relay/relaytest"
 )
 
@@ -61,8 +61,8 @@ func TestAStaleSecretKeepsAStandbyFromPublishingNothing(t *testing.T) {
 				sandbox.Require(t, k.SetUser(t.Context(), s.Name, "rotated"))
 			}
 			rotated := sandbox.Stopwatch()
-			var st relay.Status
-			waitStatus(t, stale, "it is not ready", func(now relay.Status) bool {
+			var st status.Status
+			waitStatus(t, stale, "it is not ready", func(now status.Status) bool {
 				st = now
 				return !st.Ready && len(st.Problems) > 0
 			})
@@ -75,7 +75,7 @@ func TestAStaleSecretKeepsAStandbyFromPublishingNothing(t *testing.T) {
 			time.Sleep(3 * time.Second) // for the stale instance to take the lease, if it can
 			returned := sandbox.Stopwatch()
 			good = start(t, s, goodHost)
-			waitStatus(t, good, "it publishes", func(st relay.Status) bool { return !st.LastAckedAt.IsZero() })
+			waitStatus(t, good, "it publishes", func(st status.Status) bool { return !st.LastAckedAt.IsZero() })
 			resumed := returned()
 			t.Logf("the stale instance was ready for %v, and the good one published %v after its return", noticed, resumed)
 			if noticed > time.Minute || resumed > 30*time.Second {

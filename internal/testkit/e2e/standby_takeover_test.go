@@ -3,9 +3,9 @@ package e2e_test
 import (
 	"testing"
 
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 	"outbox-relay/relay/relaytest"
 )
 
@@ -27,16 +27,16 @@ func TestFrozenActiveIsReplacedAndStaysOutAfterItsReturn(t *testing.T) {
 	insert(t, s, three...)
 	a.waitSaved(t, s)
 	b := two.start(t)
-	b.wait(t, "the second one stands by", func(st relay.Status) bool { return st.Role == relay.RoleStandby && st.Ready })
+	b.wait(t, "the second one stands by", func(st status.Status) bool { return st.Role == status.RoleStandby && st.Ready })
 
 	// Frozen: it hears nothing from MySQL, and what it has taken does not leave.
 	one.gates[0].shut.Store(true)
 	insert(t, s, three...)
 	insert(t, s, three...)
-	a.wait(t, "six records are in flight", func(st relay.Status) bool { return st.Sink.InFlightRecords == 6 })
+	a.wait(t, "six records are in flight", func(st status.Status) bool { return st.Sink.InFlightRecords == 6 })
 	proxyOne.Freeze()
 
-	b.wait(t, "the second one is active", func(st relay.Status) bool { return st.Role == relay.RoleActive && st.Source.Connected })
+	b.wait(t, "the second one is active", func(st status.Status) bool { return st.Role == status.RoleActive && st.Source.Connected })
 	b.waitSaved(t, s)
 	if a.Status().LeaseHeld {
 		t.Error("the first one believes in the activity lock while the second one has it")
@@ -52,7 +52,7 @@ func TestFrozenActiveIsReplacedAndStaysOutAfterItsReturn(t *testing.T) {
 	now, before := token()
 	one.gates[0].shut.Store(false)
 	proxyOne.Thaw()
-	a.wait(t, "the first one stands by", func(st relay.Status) bool { return st.Role == relay.RoleStandby && st.Ready })
+	a.wait(t, "the first one stands by", func(st status.Status) bool { return st.Role == status.RoleStandby && st.Ready })
 	insert(t, s, three...)
 	b.waitSaved(t, s)
 	if again, after := token(); again != now || after != before {
@@ -63,7 +63,7 @@ func TestFrozenActiveIsReplacedAndStaysOutAfterItsReturn(t *testing.T) {
 	}
 
 	b.stop(t)
-	a.wait(t, "the first one is active again", func(st relay.Status) bool { return st.Role == relay.RoleActive && st.Source.Connected })
+	a.wait(t, "the first one is active again", func(st status.Status) bool { return st.Role == status.RoleActive && st.Source.Connected })
 	insert(t, s, three...)
 	a.waitSaved(t, s)
 	a.stop(t)

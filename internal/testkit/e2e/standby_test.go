@@ -5,16 +5,16 @@ import (
 	"testing"
 	"time"
 
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 	"outbox-relay/relay/relaytest"
 )
 
 func waitStandby(t *testing.T, r *e2e.Relay) {
 	t.Helper()
-	waitStatus(t, r, "the relay stands by and is ready", func(s relay.Status) bool {
-		return s.Role == relay.RoleStandby && s.Ready && strings.Contains(r.Log(), `msg="standing by`)
+	waitStatus(t, r, "the relay stands by and is ready", func(s status.Status) bool {
+		return s.Role == status.RoleStandby && s.Ready && strings.Contains(r.Log(), `msg="standing by`)
 	})
 }
 
@@ -107,12 +107,12 @@ func TestAFrozenRelayGoesOnAfterItsReturn(t *testing.T) {
 
 	active.Freeze()
 	time.Sleep(13 * time.Second) // longer than the server keeps a silent session with the leader lease
-	if st, err := standby.Status(testContext(t)); err != nil || st.Role != relay.RoleStandby {
+	if st, err := standby.Status(testContext(t)); err != nil || st.Role != status.RoleStandby {
 		t.Errorf("while the active relay is frozen the standby is %s: %v", st.Role, err)
 	}
 	active.Thaw()
-	waitStatus(t, active, "it holds the leader lease again", func(s relay.Status) bool {
-		return s.Role == relay.RoleActive && s.LeaseHeld
+	waitStatus(t, active, "it holds the leader lease again", func(s status.Status) bool {
+		return s.Role == status.RoleActive && s.LeaseHeld
 	})
 	if stats := load.Stop(); stats.Err != nil {
 		t.Fatal(stats.Err)
@@ -138,14 +138,14 @@ func TestAStandbyThatCannotPublishIsNotReadyAndYieldsToOneThatCan(t *testing.T) 
 			first := start(t, s, e2e.RelayOptions{})
 			waitMarked(t, s, first)
 			broken := start(t, s, e2e.RelayOptions{Args: []string{"--set", "kafka.tls.mode=required"}})
-			waitStatus(t, broken, "the standby has checked itself", func(st relay.Status) bool {
+			waitStatus(t, broken, "the standby has checked itself", func(st status.Status) bool {
 				if st.Ready {
 					t.Fatal("a standby with the wrong TLS mode is ready")
 				}
-				return st.Cause == relay.CauseKafka
+				return st.Cause == status.CauseKafka
 			})
 			stop(t, first)
-			waitStatus(t, broken, "it holds the lease", func(st relay.Status) bool { return st.LeaseHeld })
+			waitStatus(t, broken, "it holds the lease", func(st status.Status) bool { return st.LeaseHeld })
 			insert(t, s, e2e.Row{Kind: "order", Key: "waiting"})
 			healthy := start(t, s, e2e.RelayOptions{})
 			waitMarked(t, s, healthy)

@@ -5,9 +5,9 @@ import (
 	"testing"
 	"time"
 
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 // With the Kafka store, the warning stayed until the standby's next check, five minutes later.
@@ -30,7 +30,7 @@ func TestAStandbyStopsWarningOnceTheLeaderRetiresTheTable(t *testing.T) {
 	}
 	reload(strings.Replace(without, "tables:\n", "tables:\n  - {table: "+s.Database()+".retired, from: latest}\n", 1))
 	standby := start(t, s, e2e.RelayOptions{Config: without})
-	waitStatus(t, standby, "it warns", func(st relay.Status) bool {
+	waitStatus(t, standby, "it warns", func(st status.Status) bool {
 		return strings.Contains(strings.Join(st.Warnings, " "), "has no such rule")
 	})
 

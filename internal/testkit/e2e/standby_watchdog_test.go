@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 	"outbox-relay/relay/relaytest"
 )
 
@@ -22,7 +22,7 @@ func TestAStandbyPublishesWhenTheActiveRelayDeadlocks(t *testing.T) {
 	frozen := start(t, s, e2e.RelayOptions{Build: e2e.Build{Failpoints: true}, Failpoint: "before-publish:1,freeze"})
 	waitActive(t, frozen)
 	standby := start(t, s, e2e.RelayOptions{})
-	waitStatus(t, standby, "it stands by", func(st relay.Status) bool { return st.Ready })
+	waitStatus(t, standby, "it stands by", func(st status.Status) bool { return st.Ready })
 	began := time.Now()
 	insert(t, s, three...)
 	waitRelayed(t, s, standby)
@@ -40,7 +40,7 @@ func TestSIGTERMEndsADeadlockedRelay(t *testing.T) {
 	r := start(t, s, e2e.RelayOptions{Build: e2e.Build{Failpoints: true}, Failpoint: "after-save:2,freeze"})
 	waitActive(t, r)
 	insert(t, s, three...)
-	waitStatus(t, r, "the save hangs", func(st relay.Status) bool { return st.Cause == relay.CauseCheckpoint })
+	waitStatus(t, r, "the save hangs", func(st status.Status) bool { return st.Cause == status.CauseCheckpoint })
 	code, _, err := r.Stop(testContext(t))
 	if err != nil || code != 1 || !strings.Contains(r.Log(), "the stop did not finish in time") {
 		t.Errorf("the relay ended with %d, %v", code, err)

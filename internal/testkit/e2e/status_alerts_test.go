@@ -15,9 +15,9 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 var alertRules = flag.String("alert-rules", "../../../deploy/prometheus-rules.yaml", "the alerts that tests evaluate")
@@ -193,7 +193,7 @@ func TestARecreatedTopicIsListedAndPagesOnce(t *testing.T) {
 	s.run()
 	s.write(rowsOf("c"))
 
-	waitStatus(t, s.relay, "the audit misses a row", func(st relay.Status) bool { return len(st.PossibleLosses) > 1 })
+	waitStatus(t, s.relay, "the audit misses a row", func(st status.Status) bool { return len(st.PossibleLosses) > 1 })
 	if st := s.audited(); len(st.Problems) != 1 {
 		t.Fatalf("one cause is listed as %d problems: %+v", len(st.Problems), st.Problems)
 	}

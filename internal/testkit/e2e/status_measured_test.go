@@ -10,9 +10,9 @@ import (
 	"github.com/IBM/sarama"
 
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 // hasResolved reports whether the relay has logged a problem with that code as resolved. An empty code means any.
@@ -55,7 +55,7 @@ func TestLeftoverRowsStayOpenUntilTheyAreMeasuredAgain(t *testing.T) {
 
 			expectListedAgain := func(after string) {
 				t.Helper()
-				waitStatus(t, r, "the rows are listed again", func(st relay.Status) bool {
+				waitStatus(t, r, "the rows are listed again", func(st status.Status) bool {
 					if st.Problems != nil && len(st.Problems) == 0 {
 						t.Fatalf("status lists no problem after %s", after)
 					}

@@ -6,17 +6,17 @@ import (
 	"testing"
 
 	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 // onlyLoss waits for the relay's one possible loss, and checks its reason and its metric.
-func onlyLoss(t *testing.T, r *e2e.Relay, reason loss.Reason) relay.PossibleLoss {
+func onlyLoss(t *testing.T, r *e2e.Relay, reason loss.Reason) status.PossibleLoss {
 	t.Helper()
 	var name string
-	var found []relay.PossibleLoss
-	waitStatus(t, r, "it is ready and has caught up", func(st relay.Status) bool {
+	var found []status.PossibleLoss
+	waitStatus(t, r, "it is ready and has caught up", func(st status.Status) bool {
 		name, found = st.Name, st.PossibleLosses
 		return st.Ready && st.CaughtUp
 	})
@@ -47,7 +47,7 @@ func TestLatestOnATableWithRowsIsAPossibleLoss(t *testing.T) {
 			s := site(t, o)
 			latest := e2e.RelayOptions{Args: []string{"--set", "source.start=latest"}}
 			r := start(t, s, latest)
-			waitStatus(t, r, "it has caught up", func(st relay.Status) bool { return st.CaughtUp })
+			waitStatus(t, r, "it has caught up", func(st status.Status) bool { return st.CaughtUp })
 			if c := checkpointOf(t, r); len(c.Losses) > 0 {
 				t.Errorf("a start on empty tables made %v", c.Losses)
 			}
@@ -141,7 +141,7 @@ func TestAStandbyThatMissedAReloadSaysSo(t *testing.T) {
 	if !applied {
 		t.Fatalf("the reload failed: %v", err)
 	}
-	waitStatus(t, standby, "it warns and is ready", func(st relay.Status) bool {
+	waitStatus(t, standby, "it warns and is ready", func(st status.Status) bool {
 		return st.Ready && strings.Contains(strings.Join(st.Warnings, " "), table)
 	})
 	stop(t, active)

@@ -9,17 +9,16 @@ import (
 	"testing"
 
 	"outbox-relay/internal/problem"
-	"outbox-relay/internal/report"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 // onlyProblem waits until the list has one problem of the code with all of the effects, and nothing else.
 func onlyProblem(t *testing.T, r *e2e.Relay, code problem.Code, effects ...string) (p problem.Problem) {
 	t.Helper()
 	what := fmt.Sprintf("the only problem is %s, with the effects %q", code, effects)
-	waitStatus(t, r, what, func(st relay.Status) bool {
+	waitStatus(t, r, what, func(st status.Status) bool {
 		if len(st.Problems) != 1 {
 			return false
 		}
@@ -33,7 +32,7 @@ func onlyProblem(t *testing.T, r *e2e.Relay, code problem.Code, effects ...strin
 
 func noProblem(t *testing.T, r *e2e.Relay) {
 	t.Helper()
-	waitStatus(t, r, "the list is empty", func(st relay.Status) bool {
+	waitStatus(t, r, "the list is empty", func(st status.Status) bool {
 		return st.Ready && st.Problems != nil && len(st.Problems) == 0
 	})
 }
@@ -54,15 +53,15 @@ func TestTheAuditIsNotAllClearBesideUndeliveredRows(t *testing.T) {
 				t.Fatalf("the audit says %+v", a)
 			}
 			var before problem.Problem
-			waitStatus(t, s.relay, "the row is named", func(st relay.Status) bool {
+			waitStatus(t, s.relay, "the row is named", func(st status.Status) bool {
 				before = st.Problems[0]
 				return slices.Equal(before.Rows.FirstIDs, []string{"2"})
 			})
 			commandSays(t, s.relay, 0, "publishing. 1 problem: 1 row is missing from Kafka.", "status")
 			stop(t, s.relay)
 			s.relay = start(t, s.Site, s.options)
-			waitStatus(t, s.relay, "the problem is listed again", func(st relay.Status) bool {
-				if strings.Contains(report.Headline(&st, st.Problems), "publishing. No problems") {
+			waitStatus(t, s.relay, "the problem is listed again", func(st status.Status) bool {
+				if strings.Contains(status.Headline(&st, st.Problems), "publishing. No problems") {
 					t.Fatal("a restart gives the all-clear")
 				}
 				return len(st.Problems) > 0
@@ -139,7 +138,7 @@ func TestAnOutageIsOneProblem(t *testing.T) {
 			write()
 		}
 		for _, s := range sites {
-			waitStatus(t, s.relay, "it is not ready", func(st relay.Status) bool { return !st.Ready })
+			waitStatus(t, s.relay, "it is not ready", func(st status.Status) bool { return !st.Ready })
 			onlyProblem(t, s.relay, code)
 			out, _ := s.relay.Command(ctx, "status")
 			if t.Log(out.Stdout); strings.Count(out.Stdout, "connection refused") > 1 {

@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 // A save waits for some seconds before the server names the lock.
@@ -24,7 +24,7 @@ func TestABackupsLockHasAStepFromTheStart(t *testing.T) {
 	s.run("--set=checkpoint.interval=100ms")
 	s.holdLock("FLUSH TABLES WITH READ LOCK")
 
-	waitStatus(t, s.relay, "the lock is named", func(st relay.Status) bool {
+	waitStatus(t, s.relay, "the lock is named", func(st status.Status) bool {
 		for _, p := range st.Problems {
 			if len(p.Steps) == 0 {
 				t.Fatalf("%s has no step: %s", p.Code, p.What)
@@ -81,7 +81,7 @@ func TestARowWithAMisspelledTopicIsCorrected(t *testing.T) {
 	s.exec("UPDATE orders_outbox SET aggregate_type = 'order'")
 	s.command(s.relay, "skip", "--topic", stall.Topic)
 	s.audited()
-	waitStatus(t, s.relay, "the row is listed once", func(st relay.Status) bool {
+	waitStatus(t, s.relay, "the row is listed once", func(st status.Status) bool {
 		return len(slices.DeleteFunc(st.Problems, func(p problem.Problem) bool { return p.Rows.Count == 0 })) == 1
 	})
 	s.fix(0, "Published 1 row", s.listed(problem.RowsSkipped).ID, "--yes")
@@ -89,7 +89,7 @@ func TestARowWithAMisspelledTopicIsCorrected(t *testing.T) {
 		t.Error("the log does not tell the operator's skip from the repair")
 	}
 
-	waitStatus(t, s.relay, "it responds", func(st relay.Status) bool {
+	waitStatus(t, s.relay, "it responds", func(st status.Status) bool {
 		if slices.ContainsFunc(st.Problems, func(p problem.Problem) bool { return p.Rows.Count > 0 }) {
 			t.Errorf("the row is still listed: %+v", st.Problems)
 		}
@@ -103,7 +103,7 @@ func TestARowWithAMisspelledTopicIsCorrected(t *testing.T) {
 	s.auditSite.recreateTopic()
 	s.add("order", "after")
 	var lost string
-	waitStatus(t, s.relay, "the topic's loss", func(st relay.Status) bool {
+	waitStatus(t, s.relay, "the topic's loss", func(st status.Status) bool {
 		if len(st.Problems) > 0 && st.Problems[0].Reason == "kafka_truncated" {
 			lost = st.Problems[0].ID
 		}
@@ -142,8 +142,8 @@ func TestARestoreOfSeveralTablesEndsWithItsSteps(t *testing.T) {
 	slow := s.options
 	slow.Args = slices.Concat(slow.Args, []string{"--set=audit.delay=10m"})
 	s.relay = start(t, s.Site, slow)
-	var halt *relay.HaltStatus
-	waitStatus(t, s.relay, "it halts", func(st relay.Status) bool {
+	var halt *status.Halt
+	waitStatus(t, s.relay, "it halts", func(st status.Status) bool {
 		halt = st.Halt
 		return halt != nil
 	})

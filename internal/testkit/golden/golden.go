@@ -25,8 +25,7 @@ import (
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/display"
 	"outbox-relay/internal/problem/loss"
-	"outbox-relay/internal/report"
-	"outbox-relay/relay"
+	"outbox-relay/internal/status"
 )
 
 const (
@@ -41,7 +40,7 @@ const (
 // Section collects the samples of one package.
 type Section struct {
 	// Print renders a status. If it is nil, a sample shows the headline and the problems, and must have a problem.
-	Print func(w io.Writer, st *relay.Status)
+	Print func(w io.Writer, st *status.Status)
 
 	t    *testing.T
 	text strings.Builder
@@ -111,10 +110,10 @@ func (s *Section) Loss(title string, l loss.Loss) {
 	s.Sample(title, func(tr *Trouble) { tr.Stored.Losses = tr.Stored.Losses.Add(l, Began) })
 }
 
-func printProblems(w io.Writer, st *relay.Status) {
+func printProblems(w io.Writer, st *status.Status) {
 	var b strings.Builder
 	display.Problems(&b, st.Problems)
-	fmt.Fprintf(w, "%s: %s\n\n%s", st.Name, report.Headline(st, st.Problems), b.String())
+	fmt.Fprintf(w, "%s: %s\n\n%s", st.Name, status.Headline(st, st.Problems), b.String())
 }
 
 // root returns the top directory of the module.

@@ -17,10 +17,12 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/kafka/stall"
 	"outbox-relay/internal/mysql/lease"
 	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/poison"
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/sink"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/relay"
 	"outbox-relay/router"
@@ -51,16 +53,16 @@ type Trouble struct {
 	SaveErr   error
 	SourceErr error // returned instead of the next transaction
 	Source    binlog.Status
-	Sink      *relay.SinkStats // nil for a healthy sink
-	Stalls    []stall.Topic
-	Poison    *relay.Poison
+	Sink      *sink.Stats // nil for a healthy sink
+	Stalls    []sink.StalledTopic
+	Poison    *poison.Poison
 	Problems  []problem.Problem // listed together with the problems that the relay finds itself
 	Do        func(r *relay.Relay)
 
 	// Lasts is the time from Began until the status is taken.
 	Lasts time.Duration
 	// Status, if it is set, replaces the status of the relay.
-	Status func() relay.Status
+	Status func() status.Status
 }
 
 // Server returns the MySQL server of the samples.
@@ -85,7 +87,7 @@ func Refused() error {
 func MySQLError(code uint16, message string) error { return mysql.NewError(code, message) }
 
 // statusAfter runs a relay through some trouble. It must be called in a synctest bubble.
-func statusAfter(t *testing.T, prepare func(*Trouble)) relay.Status {
+func statusAfter(t *testing.T, prepare func(*Trouble)) status.Status {
 	t.Helper()
 	time.Sleep(time.Until(Began.Add(-time.Minute)))
 	f := newFakes(t)
@@ -151,11 +153,11 @@ func newFakes(t *testing.T) *fakes {
 
 		OpenStore:     func() (checkpoint.Store, error) { return store{f}, nil },
 		FirstPosition: func(context.Context) (*gtid.Set, error) { return new(gtid.Set), nil },
-		OpenSource: func(*gtid.Set, relay.SourceHooks, prometheus.Registerer) (relay.Source, error) {
+		OpenSource: func(*gtid.Set, binlog.Hooks, prometheus.Registerer) (binlog.TransactionReader, error) {
 			return source{f}, nil
 		},
-		OpenSink: func(hooks relay.SinkHooks, _ prometheus.Registerer) (relay.Sink, error) {
-			return sink{f: f, hooks: hooks}, nil
+		OpenSink: func(hooks sink.Hooks, _ prometheus.Registerer) (sink.Sink, error) {
+			return scriptedSink{f: f, hooks: hooks}, nil
 		},
 		Distance: func(context.Context, mysqlconn.Login, binlog.Place) (binlog.Kept, error) {
 			return binlog.Kept{Retention: 30 * 24 * time.Hour, Before: 5 << 30}, nil
@@ -232,15 +234,15 @@ func (s source) Source() (*binlog.Server, string, uint64) {
 func (source) Columns(*gtid.Set) (json.RawMessage, error) { return nil, nil }
 func (source) Close() error                               { return nil }
 
-// sink gets no records. It only reports its state.
-type sink struct {
-	relay.Sink // for the methods that take records
+// scriptedSink gets no records. It only reports its state.
+type scriptedSink struct {
+	sink.Sink // for the methods that take records
 
 	f     *fakes
-	hooks relay.SinkHooks
+	hooks sink.Hooks
 }
 
-func (s sink) Run(ctx context.Context) error {
+func (s scriptedSink) Run(ctx context.Context) error {
 	if s.f.Poison != nil && backoff.Sleep(ctx, time.Until(Began)) == nil {
 		s.hooks.Poisoned(s.f.Poison)
 	}
@@ -248,26 +250,26 @@ func (s sink) Run(ctx context.Context) error {
 	return nil
 }
 
-func (s sink) Stats() relay.SinkStats {
+func (s scriptedSink) Stats() sink.Stats {
 	if s.f.troubled.Load() && s.f.Sink != nil {
 		return *s.f.Sink
 	}
-	return relay.SinkStats{Connected: []string{Broker}, LastAnswer: time.Now()}
+	return sink.Stats{Connected: []string{Broker}, LastAnswer: time.Now()}
 }
 
-func (sink) Flush()                      {}
-func (sink) Drain(context.Context) error { return nil }
-func (s sink) Isolator() stall.Sink      { return isolator{f: s.f} }
+func (scriptedSink) Flush()                      {}
+func (scriptedSink) Drain(context.Context) error { return nil }
+func (s scriptedSink) Isolator() sink.Isolator   { return isolator{f: s.f} }
 
 type isolator struct {
-	stall.Sink // for the methods that move records
+	sink.Isolator // for the methods that move records
 
 	f *fakes
 }
 
 func (isolator) Unacknowledged(func(*router.Record)) {}
 
-func (i isolator) Stalls() []stall.Topic {
+func (i isolator) Stalls() []sink.StalledTopic {
 	if i.f.troubled.Load() {
 		return i.f.Stalls
 	}

@@ -76,11 +76,11 @@ var rules = []rule{
 	}},
 	{name: "internal/sink/stdout", imports: []string{"router"}},
 	{name: "relay/fleet", imports: []string{"relay", "internal/permit"}},
-	{name: "internal/app/httpd", imports: []string{"relay", "internal/report", "internal/permit"}},
+	{name: "internal/app/httpd", imports: []string{"relay", "internal/status", "internal/permit"}},
 	{name: "internal/status/stored", imports: []string{
 		"binlog", "checkpoint", "internal/table/rulehistory", "internal/mysql/catalog",
 	}, pure: true},
-	{name: "internal/report", imports: []string{"relay", "router"}},
+	{name: "internal/status", imports: []string{"relay", "router"}},
 	{name: "internal/app/preflight", imports: []string{
 		"snapshot", "binlog", "binlog/*", "router", "router/debezium", "checkpoint", "checkpoint/kafkastore", "internal/kafka/publisher",
 		"internal/mysql/servercheck", "internal/mysql/mysqlsession", "internal/mysql/binlogfile", "internal/kafka/conn",
@@ -102,7 +102,7 @@ var rules = []rule{
 	{name: "cmd/*", imports: []string{
 		"binlog", "binlog/gtid", "router", "checkpoint", "checkpoint/*", "config", "config/*", "relay", "relay/fleet",
 		"internal/app/httpd", "internal/app/preflight", "internal/app", "internal/repair/redrive", "internal/readback/outboxread",
-		"internal/repair/replay", "internal/readback/verify", "internal/report",
+		"internal/repair/replay", "internal/readback/verify", "internal/status",
 		"internal/adopt/watch", "internal/repair/fix", "internal/status/stored", "internal/app/*",
 		"internal/deadletter", "internal/permit", "internal/mysql/mysqlconn", "internal/mysql/catalog",
 	}},
@@ -177,7 +177,7 @@ var rules = []rule{
 		"internal/table/rowscan",
 	}},
 	{name: "internal/repair/fix", imports: []string{
-		"binlog/gtid", "router", "checkpoint", "config", "relay", "internal/report", "internal/readback/outboxread",
+		"binlog/gtid", "router", "checkpoint", "config", "relay", "internal/status", "internal/readback/outboxread",
 		"internal/deadletter", "internal/readback/verify", "internal/status/stored", "internal/permit",
 		"internal/table/gaps",
 	}, pure: true},
@@ -281,7 +281,7 @@ func componentsAnd(layers ...string) []string {
 	imports := []string{
 		"snapshot", "binlog", "binlog/*", "router", "router/*", "checkpoint", "checkpoint/*", "relay", "relay/*", "config",
 		"internal/adopt/*", "internal/cleanup/*", "internal/kafka/*", "internal/mysql/*", "internal/problem/*",
-		"internal/readback/*", "internal/repair/*", "internal/report", "internal/support/*", "internal/table/*",
+		"internal/readback/*", "internal/repair/*", "internal/status", "internal/support/*", "internal/table/*",
 		"internal/wiring", "internal/resume", "internal/deadletter", "internal/deadletter/backlog",
 		"internal/permit", "internal/repair/poisonread",
 	}

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 // The absence of a takeover has no event to wait for, so those faults last for a fixed time.
@@ -91,8 +91,8 @@ var hostFaults = []hostFault{
 
 	{name: "status-lease-expired", play: func(p *pair) {
 		takeover(cutMySQL)(p)
-		p.awaitStatus(p.active, "a problem mentions the standby", func(s relay.Status) bool {
-			return s.Role == relay.RoleActive && slices.ContainsFunc(s.Problems, mentionsTakeover)
+		p.awaitStatus(p.active, "a problem mentions the standby", func(s status.Status) bool {
+			return s.Role == status.RoleActive && slices.ContainsFunc(s.Problems, mentionsTakeover)
 		})
 	}},
 }
@@ -212,10 +212,10 @@ func terminate(p *pair, i *instance) {
 // results of the connection tests that it made as a standby.
 func swapRoles(p *pair) {
 	terminate(p, p.active)
-	p.awaitStatus(p.standby, "the standby is active", func(s relay.Status) bool {
-		return s.Role == relay.RoleActive && s.Ready
+	p.awaitStatus(p.standby, "the standby is active", func(s status.Status) bool {
+		return s.Role == status.RoleActive && s.Ready
 	})
-	p.active, p.standby = p.standby, p.startOn(p.active.Host, relay.RoleStandby)
+	p.active, p.standby = p.standby, p.startOn(p.active.Host, status.RoleStandby)
 	p.awaitPublished(time.Now())
 }
 

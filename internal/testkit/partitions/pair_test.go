@@ -8,10 +8,10 @@ import (
 	"testing"
 	"time"
 
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/relay"
 )
 
 const (
@@ -35,7 +35,7 @@ type instance struct {
 
 // status asks on the host's address. Relay.Status would use the address in the log, which has no host. The
 // request comes from another host, so it needs the token.
-func (i *instance) status(ctx context.Context) (s relay.Status, err error) {
+func (i *instance) status(ctx context.Context) (s status.Status, err error) {
 	err = sandbox.Endpoint("test:"+httpToken+"@"+i.IP+":9733").Status(ctx, &s)
 	return s, err
 }
@@ -90,8 +90,8 @@ func startPair(t *testing.T, c cluster, tr trial, measured *delays, onlyCoordina
 		p.createTopicsAwayFrom(p.coordinator())
 	}
 	p.config = p.configure()
-	p.active = p.startOn(network.RunHost(t), relay.RoleActive)
-	p.standby = p.startOn(network.RunHost(t), relay.RoleStandby)
+	p.active = p.startOn(network.RunHost(t), status.RoleActive)
+	p.standby = p.startOn(network.RunHost(t), status.RoleStandby)
 
 	p.follow()
 	p.load, err = p.site.StartLoad(e2e.Load{Rate: rate, Keys: keys, Workers: 4, MaxRows: 2})
@@ -103,13 +103,13 @@ func startPair(t *testing.T, c cluster, tr trial, measured *delays, onlyCoordina
 }
 
 // startOn starts a relay, and waits until it is ready in a role.
-func (p *pair) startOn(host *sandbox.Host, role relay.Role) *instance {
+func (p *pair) startOn(host *sandbox.Host, role status.Role) *instance {
 	r, err := p.site.Start(p.t.Context(), e2e.RelayOptions{Binary: host.Program(p.binary), Config: p.config})
 	must(p.t, err)
 	p.started = append(p.started, r)
 
 	i := &instance{Relay: r, Host: host}
-	p.awaitStatus(i, "the new instance is ready as "+string(role), func(s relay.Status) bool {
+	p.awaitStatus(i, "the new instance is ready as "+string(role), func(s status.Status) bool {
 		return s.Role == role && s.Ready
 	})
 	return i
@@ -140,9 +140,9 @@ func (p *pair) await(what string, ok func() bool) {
 	}
 }
 
-func (p *pair) awaitStatus(i *instance, what string, ok func(relay.Status) bool) {
+func (p *pair) awaitStatus(i *instance, what string, ok func(status.Status) bool) {
 	p.t.Helper()
-	var last relay.Status
+	var last status.Status
 	reached := sandbox.Within(patience, func() bool {
 		if !i.Running() {
 			p.t.Fatal(i.Ended())
@@ -202,7 +202,7 @@ func (p *pair) running() []*instance {
 func (p *pair) awaitReady() {
 	p.t.Helper()
 	for _, i := range p.running() {
-		p.awaitStatus(i, i.IP+" is ready again", func(s relay.Status) bool { return s.Ready })
+		p.awaitStatus(i, i.IP+" is ready again", func(s status.Status) bool { return s.Ready })
 	}
 }
 

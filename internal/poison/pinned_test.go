@@ -1,4 +1,4 @@
-package relay
+package poison
 
 import (
 	"testing"
@@ -12,7 +12,7 @@ import (
 func TestPinnedDeadLetterHeaders(t *testing.T) {
 	t.Parallel()
 	headersOf := func(rec *router.Record, poison *Poison) (headers [][2]any) {
-		for _, h := range newDeadLetter(rec, poison, "dead", "orders", time.Unix(1, 0)).Headers {
+		for _, h := range NewDeadLetter(rec, poison, "dead", "orders", time.Unix(1, 0)).Headers {
 			header := [2]any{h.Key, nil}
 			if h.Value != nil {
 				header[1] = string(h.Value)

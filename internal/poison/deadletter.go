@@ -1,4 +1,4 @@
-package relay
+package poison
 
 import (
 	"bytes"
@@ -19,8 +19,8 @@ import (
 //
 // For example, Kafka rejects a record for the topic orders as too large. Its dead letter gets the headers
 // dead-letter-reason=too_large and dead-letter-topic=orders. If the dead-letter topic rejects that record too,
-// fallbackDeadLetter removes the value, and the row can then be published only from its table. poisonHandler.apply,
-// which applies the poison policy, calls both newDeadLetter and fallbackDeadLetter.
+// FallbackDeadLetter removes the value, and the row can then be published only from its table. The relay, when it
+// applies the poison policy, calls both NewDeadLetter and FallbackDeadLetter.
 
 // These headers follow the headers of the original record. Every dead letter has the first seven.
 const (
@@ -49,10 +49,10 @@ const (
 	headerID = "dead-letter-id"
 )
 
-// newDeadLetter returns the dead letter of rec for the dead-letter topic named topic. poison describes why rec was
+// NewDeadLetter returns the dead letter of rec for the dead-letter topic named topic. poison describes why rec was
 // rejected. If the router could not build a part of rec, such as the value, the dead letter does not have that part
 // either. The result shares its bytes with rec, which is safe because a sink copies every record that it accepts.
-func newDeadLetter(rec *router.Record, poison *Poison, topic, relayName string, now time.Time) *router.Record {
+func NewDeadLetter(rec *router.Record, poison *Poison, topic, relayName string, now time.Time) *router.Record {
 	out := &router.Record{
 		Topic: topic, Partition: router.AnyPartition, PartitionKey: rec.PartitionKey,
 		Key: rec.Key, Value: rec.Value, TimestampMillis: rec.TimestampMillis,
@@ -158,8 +158,8 @@ func hasPaddedID(rec *router.Record) bool {
 	return isPadded(eventID) || slices.ContainsFunc(rec.Headers, func(h router.Header) bool { return isPadded(h.Value) })
 }
 
-// isDeadLetter reports whether rec is a dead letter that is addressed to the given dead-letter topic.
-func isDeadLetter(rec *router.Record, topic string) bool {
+// IsDeadLetter reports whether rec is a dead letter that is addressed to the given dead-letter topic.
+func IsDeadLetter(rec *router.Record, topic string) bool {
 	return rec.Topic == topic && hasHeader(rec, headerReason)
 }
 
@@ -167,9 +167,9 @@ func hasHeader(rec *router.Record, key string) bool {
 	return slices.ContainsFunc(rec.Headers, func(h router.Header) bool { return h.Key == key })
 }
 
-// fallbackDeadLetter is called when the dead-letter topic has rejected the dead letter dead, for the reason in poison.
+// FallbackDeadLetter is called when the dead-letter topic has rejected the dead letter dead, for the reason in poison.
 // It returns a changed copy to try next, or nil if no change is left to try. The relay halts in that case.
-func fallbackDeadLetter(dead *router.Record, poison *Poison, now time.Time) *router.Record {
+func FallbackDeadLetter(dead *router.Record, poison *Poison, now time.Time) *router.Record {
 	out := *dead
 	switch {
 	case poison.Reason == string(router.ReasonInvalidTimestamp) && !hasHeader(dead, headerTimestamp):

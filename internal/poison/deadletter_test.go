@@ -1,4 +1,4 @@
-package relay_test
+package poison_test
 
 import (
 	"slices"
@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"outbox-relay/relay"
+	"outbox-relay/internal/poison"
 	"outbox-relay/router"
 )
 
@@ -25,11 +25,11 @@ func TestARedrivenLetterGoesToThePartitionOfItsRow(t *testing.T) {
 		{"null_value", 7, false},
 	} {
 		rec := &router.Record{Topic: "t", Key: []byte("k"), Value: []byte("v"), Partition: c.partition, Headers: []router.Header{{Key: "h", Value: []byte("x")}}}
-		letter := relay.DeadLetter(rec, &relay.Poison{Reason: c.reason, Position: "g#0"}, "dead", "orders", time.Now())
+		letter := poison.NewDeadLetter(rec, &poison.Poison{Reason: c.reason, Position: "g#0"}, "dead", "orders", time.Now())
 		if letter.Partition != router.AnyPartition {
 			t.Errorf("%s, partition %d: the letter goes to partition %d", c.reason, c.partition, letter.Partition)
 		}
-		got, err := relay.Redrive(letter)
+		got, err := poison.Redrive(letter)
 		if (err == nil) != c.redriven {
 			t.Errorf("%s, partition %d: %v", c.reason, c.partition, err)
 		}
@@ -58,11 +58,11 @@ func TestARedrivenLetterNeverBecomesATombstone(t *testing.T) {
 		{nil, false, true}, // it was a tombstone
 	} {
 		rec := &router.Record{Topic: "t", Key: []byte("k"), Value: c.value, Partition: router.AnyPartition}
-		letter := relay.DeadLetter(rec, &relay.Poison{Reason: "too_large", Position: "g#0"}, "dead", "orders", time.Now())
+		letter := poison.NewDeadLetter(rec, &poison.Poison{Reason: "too_large", Position: "g#0"}, "dead", "orders", time.Now())
 		if c.dropped {
 			letter.Value = nil
 		}
-		got, err := relay.Redrive(letter)
+		got, err := poison.Redrive(letter)
 		if (err == nil) != c.redriven || err == nil && (got.Value == nil) != (c.value == nil) {
 			t.Errorf("%q, dropped %v: %+v, %v", c.value, c.dropped, got, err)
 		}
@@ -73,11 +73,11 @@ func TestARedrivenLetterNeverBecomesATombstone(t *testing.T) {
 func TestALetterWithoutATopicIsReadAndNotRedriven(t *testing.T) {
 	t.Parallel()
 	rec := &router.Record{Key: []byte("k"), Value: []byte("v"), Partition: router.AnyPartition}
-	letter := relay.DeadLetter(rec, &relay.Poison{Reason: "null_topic", Table: "app.t", Position: "g#0"}, "dead", "orders", time.Now())
-	if d, ok := relay.ReadDeadLetter(letter); !ok || d.Reason != "null_topic" || d.Topic != "" {
+	letter := poison.NewDeadLetter(rec, &poison.Poison{Reason: "null_topic", Table: "app.t", Position: "g#0"}, "dead", "orders", time.Now())
+	if d, ok := poison.ReadDeadLetter(letter); !ok || d.Reason != "null_topic" || d.Topic != "" {
 		t.Errorf("read as %+v, %v", d, ok)
 	}
-	if _, err := relay.Redrive(letter); err == nil || !strings.Contains(err.Error(), "null_topic") {
+	if _, err := poison.Redrive(letter); err == nil || !strings.Contains(err.Error(), "null_topic") {
 		t.Errorf("redriven: %v", err)
 	}
 }
@@ -99,19 +99,19 @@ func TestARedrivenLetterHasTheTimestampOfItsRow(t *testing.T) {
 		{"invalid_timestamp", &router.Poison{Reason: router.ReasonInvalidTimestamp}, row, false}, // the row's column is NULL
 	} {
 		rec := &router.Record{Topic: "t", Key: []byte("k"), Value: []byte("v"), Partition: router.AnyPartition, TimestampMillis: c.stamp}
-		letter := relay.DeadLetter(rec, &relay.Poison{Reason: c.reason, Err: c.err, Position: "g#0"}, "dead", "orders", time.Now())
+		letter := poison.NewDeadLetter(rec, &poison.Poison{Reason: c.reason, Err: c.err, Position: "g#0"}, "dead", "orders", time.Now())
 		if refused := c.reason != "too_large"; refused != (letter.TimestampMillis != c.stamp) {
 			t.Errorf("%s: the letter has the timestamp %d", c.reason, letter.TimestampMillis)
 		}
 		if c.reason == "too_large" { // the topic of letters refuses the timestamp
-			if letter = relay.Acceptable(letter, &relay.Poison{Reason: "invalid_timestamp"}, time.Now()); letter.Value == nil || letter.TimestampMillis == row {
+			if letter = poison.FallbackDeadLetter(letter, &poison.Poison{Reason: "invalid_timestamp"}, time.Now()); letter.Value == nil || letter.TimestampMillis == row {
 				t.Errorf("instead of the letter there is %+v", letter)
 			}
 		}
 		if h := letter.Headers[len(letter.Headers)-1]; h.Key != router.PositionHeader {
 			t.Errorf("the last header is %s", h.Key)
 		}
-		got, err := relay.Redrive(letter)
+		got, err := poison.Redrive(letter)
 		if (err == nil) != c.redriven || err == nil && (got.TimestampMillis != c.stamp || len(got.Headers) != 1) {
 			t.Errorf("%s at %d: %+v, %v", c.reason, c.stamp, got, err)
 		}
@@ -126,11 +126,11 @@ func TestARedrivenLetterHasTheHeadersOfItsRow(t *testing.T) {
 		{Headers: []router.Header{{Key: "h", Value: []byte("x")}}, Position: []byte("g#1")},
 	} {
 		rec.Topic, rec.Partition = "t", router.AnyPartition
-		letter := relay.DeadLetter(rec, &relay.Poison{Reason: "parked", Position: "g#1"}, "dead", "orders", time.Now())
-		if d, ok := relay.ReadDeadLetter(letter); !ok || d.Position != "g#1" {
+		letter := poison.NewDeadLetter(rec, &poison.Poison{Reason: "parked", Position: "g#1"}, "dead", "orders", time.Now())
+		if d, ok := poison.ReadDeadLetter(letter); !ok || d.Position != "g#1" {
 			t.Errorf("the letter says %+v", d)
 		}
-		got, err := relay.Redrive(letter)
+		got, err := poison.Redrive(letter)
 		if err != nil || !slices.EqualFunc(got.Headers, rec.Headers, func(a, b router.Header) bool { return a.Key == b.Key && string(a.Value) == string(b.Value) }) {
 			t.Errorf("%v of %v, %v", got, rec.Headers, err)
 		}
@@ -151,10 +151,10 @@ func TestOnlyAnUnpublishableDeadLetterGetsTheIDOfItsRow(t *testing.T) {
 	} {
 		rec := &router.Record{Topic: "t", Value: []byte("v"), ID: []byte("7"), Partition: router.AnyPartition}
 		rec.Headers = []router.Header{{Key: "id", Value: []byte(c.idHeader)}}
-		letter := relay.DeadLetter(rec, &relay.Poison{Reason: c.reason, Position: "g#0"}, "dead", "orders", time.Now())
+		letter := poison.NewDeadLetter(rec, &poison.Poison{Reason: c.reason, Position: "g#0"}, "dead", "orders", time.Now())
 
 		letter.ID = nil // as in Kafka
-		info, _ := relay.ReadDeadLetter(letter)
+		info, _ := poison.ReadDeadLetter(letter)
 		if last := letter.Headers[len(letter.Headers)-1]; (info.ID == "7") != c.want || last.Key != router.PositionHeader {
 			t.Errorf("%+v: got the headers %v", c, letter.Headers)
 		}

@@ -1,13 +1,13 @@
-package relay
+// Package sink declares what the relay needs from the destination of its records. The Kafka publisher and the printer
+// in package stdout implement [Sink].
+package sink
 
 import (
 	"context"
 	"errors"
-	"slices"
-	"time"
 
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/problem"
+	"outbox-relay/internal/poison"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/router"
 )
@@ -22,13 +22,13 @@ type Sink interface {
 	Publish(ctx context.Context, rec *router.Record, seq uint64) error
 	// Refuse enqueues a copy of a poison record, so that SinkHooks.Judge sees it after the earlier records of its key
 	// are acknowledged. It blocks like Publish. If there is nothing to wait for, it enqueues nothing and returns p.
-	Refuse(ctx context.Context, rec *router.Record, seq uint64, p *Poison) error
+	Refuse(ctx context.Context, rec *router.Record, seq uint64, p *poison.Poison) error
 	// Flush signals that no more records are coming for now.
 	Flush()
 	// Drain waits until every record is acknowledged, except those that a poison record blocks.
 	Drain(ctx context.Context) error
 	// Stats returns the current state.
-	Stats() SinkStats
+	Stats() Stats
 }
 
 // Transactional is a Sink that commits records together with the checkpoint after them, so that read_committed
@@ -47,49 +47,21 @@ type Transactional interface {
 
 // Errors with which Run, Publish and Commit end a Transactional.
 var (
-	// ErrSinkFenced means that Kafka fenced the producer. The stored fencing token shows whether another instance
+	// ErrFenced means that Kafka fenced the producer. The stored fencing token shows whether another instance
 	// took over.
-	ErrSinkFenced = errors.New("the producer was fenced")
-	// ErrSinkAborted means that the transaction was lost and must be published again from the last checkpoint.
-	ErrSinkAborted = errors.New("the transaction was aborted")
+	ErrFenced = errors.New("the producer was fenced")
+	// ErrAborted means that the transaction was lost and must be published again from the last checkpoint.
+	ErrAborted = errors.New("the transaction was aborted")
 )
 
-// SinkStats is the state of a Sink.
-type SinkStats struct {
-	Records   int           // enqueued and not yet acknowledged
-	Bytes     int64         // memory that they use
-	OldestAge time.Duration // how long the oldest of them has waited
-	// ParkedKeys counts keys whose records become dead letters until their earlier dead letters are redriven.
-	ParkedKeys int
-	Connected  []string          // connected brokers; nil for a sink without servers
-	Stalled    []problem.Problem // one for each stalled topic
-	// Unreachable is why the sink has not worked since it started; nil once it has.
-	Unreachable error
-	LastError   error
-	// LastAnswer is the time of the last response from a server, also while idle; zero if there was none.
-	LastAnswer time.Time
-	// Warnings describe conditions that need attention but do not stop publishing.
-	Warnings []problem.Problem
-	// Throttled is set while a quota slows the sink, so that its commits may be late.
-	Throttled bool
-	// Silent is set while no server is connected, and the latest attempt has failed.
-	Silent bool
-}
-
-// addStall adds p to Stalled. It appends to a copy, because the slice may belong to the sink.
-func (s *SinkStats) addStall(p problem.Problem) { s.Stalled = append(slices.Clip(s.Stalled), p) }
-
-// addWarning is like addStall, for Warnings.
-func (s *SinkStats) addWarning(p problem.Problem) { s.Warnings = append(slices.Clip(s.Warnings), p) }
-
-// SinkHooks connect a sink to its session. All are safe for concurrent use and none blocks.
-type SinkHooks struct {
+// Hooks connect a sink to its session. All are safe for concurrent use and none blocks.
+type Hooks struct {
 	Acked func(seqs []uint64) // one element per acknowledged record
 	// Judge applies the poison policy: publish another record instead, or drop and acknowledge this one. With neither,
 	// the sink halts the partition and calls Poisoned.
-	Judge    func(p *Poison, rec *router.Record) (instead *router.Record, drop bool)
-	Poisoned func(*Poison) // a partition has halted at a poison record
-	Allowed  func() bool   // reports whether a request may be sent now
+	Judge    func(p *poison.Poison, rec *router.Record) (instead *router.Record, drop bool)
+	Poisoned func(*poison.Poison) // a partition has halted at a poison record
+	Allowed  func() bool          // reports whether a request may be sent now
 	// Lost records a possible loss. Call it before anything after the loss is acknowledged.
 	Lost func(loss.Loss)
 }

@@ -1,4 +1,4 @@
-package report
+package status
 
 import (
 	"log/slog"
@@ -9,21 +9,20 @@ import (
 	"time"
 
 	"outbox-relay/internal/problem"
-	"outbox-relay/relay"
 )
 
 // story drives a journal through the states of a relay.
 type story struct {
 	journal *Journal
-	status  relay.Status
+	status  Status
 	log     strings.Builder
 
 	checking []problem.Code
 }
 
 // holds keeps the relay in one state for some seconds.
-func (s *story) holds(seconds int, role relay.Role, cause relay.Cause, list ...problem.Problem) {
-	s.status = relay.Status{Role: role, Cause: cause, Ready: cause == "", Problems: append([]problem.Problem{}, list...)}
+func (s *story) holds(seconds int, role Role, cause Cause, list ...problem.Problem) {
+	s.status = Status{Role: role, Cause: cause, Ready: cause == "", Problems: append([]problem.Problem{}, list...)}
 	s.status.Checking = s.checking
 	for range seconds {
 		time.Sleep(time.Second)
@@ -31,10 +30,10 @@ func (s *story) holds(seconds int, role relay.Role, cause relay.Cause, list ...p
 	}
 }
 
-func (s *story) publishes(list ...problem.Problem) { s.holds(5, relay.RoleActive, "", list...) }
+func (s *story) publishes(list ...problem.Problem) { s.holds(5, RoleActive, "", list...) }
 
-func (s *story) stopped(cause relay.Cause, list ...problem.Problem) {
-	s.holds(5, relay.RoleActive, cause, list...)
+func (s *story) stopped(cause Cause, list ...problem.Problem) {
+	s.holds(5, RoleActive, cause, list...)
 }
 
 var storyDetails = regexp.MustCompile(`time=\S+ level=\w+ msg=| what=\S+| next="[^"]*"| listed_for="[^"]*"|"`)
@@ -59,18 +58,18 @@ func TestTheLogTellsEachIncidentFromStartToEnd(t *testing.T) {
 	}{
 		"nothing happens": {func(s *story) { s.publishes(listed("e", problem.StdoutOnly)) }, ""},
 		"an outage ends": {
-			func(s *story) { s.stopped(relay.CauseKafka, outage); s.publishes() },
+			func(s *story) { s.stopped(CauseKafka, outage); s.publishes() },
 			"problem opened problem=c code=kafka_unavailable\nproblem resolved problem=c code=kafka_unavailable\n",
 		},
 		"an outage ends while a topic stays stalled": {
-			func(s *story) { s.stopped(relay.CauseKafka, outage, stall); s.stopped(relay.CauseTopic, stall) },
+			func(s *story) { s.stopped(CauseKafka, outage, stall); s.stopped(CauseTopic, stall) },
 			"problem opened problem=c code=kafka_unavailable\n" + stallOpened +
 				"problem resolved problem=c code=kafka_unavailable\n",
 		},
 		"a stall hides a checkpoint that is still not saved": {
 			func(s *story) {
-				s.stopped(relay.CauseCheckpoint, listed("h", problem.CheckpointFailing))
-				s.stopped(relay.CauseTopic, stall)
+				s.stopped(CauseCheckpoint, listed("h", problem.CheckpointFailing))
+				s.stopped(CauseTopic, stall)
 			},
 			"problem opened problem=h code=checkpoint_failing\n" + stallOpened,
 		},
@@ -92,7 +91,7 @@ func TestTheLogTellsEachIncidentFromStartToEnd(t *testing.T) {
 			func(s *story) {
 				stall, skipped := stall, skipped
 				stall.Rows.Table, skipped.Rows.Table = "shop.a", "shop.b"
-				s.stopped(relay.CauseTopic, stall)
+				s.stopped(CauseTopic, stall)
 				s.publishes(skipped)
 			},
 			stallOpened + "problem changed problem=b code=rows_skipped previous=a\n",
@@ -113,10 +112,10 @@ func TestTheLogTellsEachIncidentFromStartToEnd(t *testing.T) {
 			"problem opened problem=d code=rows_pending\n" + skippedOpened,
 		},
 		"an outage hides a problem": {
-			func(s *story) { s.publishes(skipped); s.stopped(relay.CauseKafka); s.publishes(skipped) }, skippedOpened,
+			func(s *story) { s.publishes(skipped); s.stopped(CauseKafka); s.publishes(skipped) }, skippedOpened,
 		},
 		"a reload hides a problem for a moment": {
-			func(s *story) { s.publishes(skipped); s.holds(2, relay.RoleActive, ""); s.publishes(skipped) }, skippedOpened,
+			func(s *story) { s.publishes(skipped); s.holds(2, RoleActive, ""); s.publishes(skipped) }, skippedOpened,
 		},
 		"a problem awaits its measurement": {
 			func(s *story) {
@@ -134,9 +133,9 @@ func TestTheLogTellsEachIncidentFromStartToEnd(t *testing.T) {
 			func(s *story) {
 				halt, loss := listed("e", problem.PoisonRow), loss
 				halt.Rows.Table, loss.Rows.Table = "app.a", "app.b"
-				s.stopped(relay.CauseHalted, halt)
-				s.holds(1, relay.RoleActive, "", loss)
-				s.stopped(relay.CauseHalted, halt, loss)
+				s.stopped(CauseHalted, halt)
+				s.holds(1, RoleActive, "", loss)
+				s.stopped(CauseHalted, halt, loss)
 			},
 			"problem opened problem=e code=poison_row\nproblem opened problem=g code=possible_loss\n",
 		},
@@ -144,7 +143,7 @@ func TestTheLogTellsEachIncidentFromStartToEnd(t *testing.T) {
 			func(s *story) {
 				halt, loss := listed("e", problem.PoisonRow), loss
 				halt.Rows.Table, loss.Rows.Table = "tenant_1.outbox", "tenant_%.outbox"
-				s.stopped(relay.CauseHalted, halt)
+				s.stopped(CauseHalted, halt)
 				s.publishes(loss)
 			},
 			"problem opened problem=e code=poison_row\nproblem changed problem=g code=possible_loss previous=e\n",
@@ -153,8 +152,8 @@ func TestTheLogTellsEachIncidentFromStartToEnd(t *testing.T) {
 			func(s *story) {
 				hides := outage
 				hides.Includes = []problem.Code{problem.TopicStalled}
-				s.holds(1, relay.RoleActive, relay.CauseTopic, stall, loss)
-				s.stopped(relay.CauseKafka, hides, loss)
+				s.holds(1, RoleActive, CauseTopic, stall, loss)
+				s.stopped(CauseKafka, hides, loss)
 				s.publishes(loss)
 			},
 			stallOpened + "problem opened problem=g code=possible_loss\nproblem opened problem=c code=kafka_unavailable\n" +
@@ -162,8 +161,8 @@ func TestTheLogTellsEachIncidentFromStartToEnd(t *testing.T) {
 		},
 		"an outage of MySQL hides a problem during a stall": {
 			func(s *story) {
-				s.stopped(relay.CauseTopic, stall, listed("e", problem.CheckpointFailing))
-				s.stopped(relay.CauseTopic, listed("h", problem.MySQLUnavailable), stall)
+				s.stopped(CauseTopic, stall, listed("e", problem.CheckpointFailing))
+				s.stopped(CauseTopic, listed("h", problem.MySQLUnavailable), stall)
 			},
 			stallOpened + "problem opened problem=e code=checkpoint_failing\nproblem opened problem=h code=mysql_unavailable\n",
 		},
@@ -184,7 +183,7 @@ func TestTheLogTellsEachIncidentFromStartToEnd(t *testing.T) {
 		"expired dead letters are listed as skipped a moment earlier": {
 			func(s *story) {
 				s.publishes(letters)
-				s.holds(1, relay.RoleActive, "", letters, skipped)
+				s.holds(1, RoleActive, "", letters, skipped)
 				s.publishes(skipped)
 			},
 			lettersOpened + skippedOpened + "problem changed problem=b code=rows_skipped previous=f\n",
@@ -195,7 +194,7 @@ func TestTheLogTellsEachIncidentFromStartToEnd(t *testing.T) {
 		},
 		"two stalled topics lose their rule": {
 			func(s *story) {
-				s.stopped(relay.CauseTopic, stall, listed("e", problem.TopicStalled))
+				s.stopped(CauseTopic, stall, listed("e", problem.TopicStalled))
 				s.publishes(loss)
 			},
 			stallOpened + "problem opened problem=e code=topic_stalled\n" +
@@ -203,22 +202,22 @@ func TestTheLogTellsEachIncidentFromStartToEnd(t *testing.T) {
 				"problem changed problem=g code=possible_loss previous=e\n",
 		},
 		"the other instance takes over": {
-			func(s *story) { s.publishes(skipped); s.holds(5, relay.RoleStandby, "") },
+			func(s *story) { s.publishes(skipped); s.holds(5, RoleStandby, "") },
 			skippedOpened + "no longer following a problem, because another instance is active now problem=b " +
 				"code=rows_skipped\n",
 		},
 		"an unfit standby takes over": {
-			func(s *story) { s.holds(5, relay.RoleStandby, "", listed("e", problem.StandbyUnfit)); s.publishes() },
+			func(s *story) { s.holds(5, RoleStandby, "", listed("e", problem.StandbyUnfit)); s.publishes() },
 			"problem opened problem=e code=standby_unfit\n" +
 				"no longer following a problem, because this instance is active now problem=e code=standby_unfit\n",
 		},
 		"the operator skips a stall": {
-			func(s *story) { s.stopped(relay.CauseTopic, stall); s.publishes(skipped) },
+			func(s *story) { s.stopped(CauseTopic, stall); s.publishes(skipped) },
 			stallOpened + "problem changed problem=b code=rows_skipped previous=a\n",
 		},
 		"fix repairs a stall": {
 			func(s *story) {
-				s.stopped(relay.CauseTopic, stall)
+				s.stopped(CauseTopic, stall)
 				end := s.journal.BeginRepair("a")
 				s.publishes(skipped)
 				s.publishes()
@@ -229,7 +228,7 @@ func TestTheLogTellsEachIncidentFromStartToEnd(t *testing.T) {
 		},
 		"fix is killed": {
 			func(s *story) {
-				s.stopped(relay.CauseTopic, stall)
+				s.stopped(CauseTopic, stall)
 				end := s.journal.BeginRepair("a")
 				s.publishes(skipped)
 				end(nil)
@@ -240,9 +239,9 @@ func TestTheLogTellsEachIncidentFromStartToEnd(t *testing.T) {
 		},
 		"fix leaves a problem open": {
 			func(s *story) {
-				s.stopped(relay.CauseTopic, stall)
+				s.stopped(CauseTopic, stall)
 				s.journal.BeginRepair("a")(&Repair{Published: 2, Uncounted: true})
-				s.stopped(relay.CauseTopic, stall)
+				s.stopped(CauseTopic, stall)
 			},
 			stallRepair + "repair ended without resolving the problem problem=a code=topic_stalled published=2 " +
 				"discarded=unknown\n",
@@ -251,7 +250,7 @@ func TestTheLogTellsEachIncidentFromStartToEnd(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s := &story{}
-				s.journal = NewJournal(func() relay.Status { return s.status }, slog.New(slog.NewTextHandler(&s.log, nil)))
+				s.journal = NewJournal(func() Status { return s.status }, slog.New(slog.NewTextHandler(&s.log, nil)))
 				c.tell(s)
 				if got := storyDetails.ReplaceAllString(s.log.String(), ""); got != c.want {
 					t.Errorf("the log has\n%swant\n%s", got, c.want)

@@ -1,5 +1,4 @@
-// Package report turns a relay's Status into what the terminal, the page and the gauge show first.
-package report
+package status
 
 import (
 	"slices"
@@ -8,11 +7,10 @@ import (
 
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/quote"
-	"outbox-relay/relay"
 )
 
 // Headline says in two short sentences whether the relay publishes, and what is wrong.
-func Headline(s *relay.Status, list []problem.Problem) string {
+func Headline(s *Status, list []problem.Problem) string {
 	switch {
 	case len(list) == 0 && s.Problems == nil:
 		return activity(s, list) + ". Still checking for problems."
@@ -24,15 +22,15 @@ func Headline(s *relay.Status, list []problem.Problem) string {
 
 // IsStillChecking reports whether a check may yet find a kind of problem that s does not list. A check that keeps
 // failing may never have a result, but then its failure is listed, and there is nothing to wait for.
-func IsStillChecking(s *relay.Status) bool {
+func IsStillChecking(s *Status) bool {
 	return slices.ContainsFunc(s.Checking, func(code problem.Code) bool {
 		return !slices.ContainsFunc(s.Problems, func(p problem.Problem) bool { return p.Covers(code) })
 	})
 }
 
 // summary is the Headline for a complete list.
-func summary(s *relay.Status, list []problem.Problem) string {
-	if len(list) == 0 && s.Role == relay.RoleStandby {
+func summary(s *Status, list []problem.Problem) string {
+	if len(list) == 0 && s.Role == RoleStandby {
 		return activity(s, list) + ". No problems here; ask the active instance about rows."
 	}
 	if len(list) == 0 {
@@ -93,19 +91,19 @@ func mayLackRows(p problem.Problem) bool {
 	return problem.TraitsOf(p.Code).Missing == problem.RowsMayBeMissing
 }
 
-func activity(s *relay.Status, list []problem.Problem) string {
+func activity(s *Status, list []problem.Problem) string {
 	switch {
 	case s.Halt != nil || s.Halted != "":
 		return "halted"
 	case !s.LeaseExpiredAt.IsZero():
 		return "not publishing here, because its leader lease has expired; a standby may have taken over"
-	case s.Cause == relay.CauseStarting:
+	case s.Cause == CauseStarting:
 		return "starting"
-	case s.Role != relay.RoleActive && s.Ready:
+	case s.Role != RoleActive && s.Ready:
 		return "standing by"
-	case s.Role != relay.RoleActive:
+	case s.Role != RoleActive:
 		return "not active, and not ready"
-	case s.Cause == relay.CausePaused:
+	case s.Cause == CausePaused:
 		return "paused"
 	case s.Ready && slices.ContainsFunc(list, isOutage): // too short yet to end the readiness
 		return "reconnecting"
@@ -115,16 +113,16 @@ func activity(s *relay.Status, list []problem.Problem) string {
 		return "printing"
 	case s.Ready:
 		return "publishing"
-	case s.Cause == relay.CauseTopic && s.Stall != nil && s.Stall.OthersFlow && !slices.ContainsFunc(list, isOutage):
+	case s.Cause == CauseTopic && s.Stall != nil && s.Stall.OthersFlow && !slices.ContainsFunc(list, isOutage):
 		return "publishing, except to stalled topics"
-	case s.Cause == relay.CauseCheckpoint:
+	case s.Cause == CauseCheckpoint:
 		return "not saving its checkpoint"
 	}
 	return "not publishing"
 }
 
-// Role returns the role of s for people, who must not take an instance whose lease has expired for the active one.
-func Role(s *relay.Status) string {
+// RoleText returns the role of s for people, who must not take an instance whose lease has expired for the active one.
+func RoleText(s *Status) string {
 	if s.LeaseExpiredAt.IsZero() {
 		return string(s.Role)
 	}
@@ -133,7 +131,7 @@ func Role(s *relay.Status) string {
 
 // WaitsForKafka reports whether a record has been in flight for longer than is normal. A healthy relay under load
 // always has some records in flight.
-func WaitsForKafka(s *relay.Status) bool {
+func WaitsForKafka(s *Status) bool {
 	return s.Sink.InFlightRecords > 0 && s.Sink.OldestSeconds >= 1
 }
 

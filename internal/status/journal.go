@@ -1,4 +1,4 @@
-package report
+package status
 
 import (
 	"context"
@@ -10,7 +10,6 @@ import (
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/quote"
-	"outbox-relay/relay"
 	"outbox-relay/router"
 )
 
@@ -31,7 +30,7 @@ const (
 // other instance of a pair. Logging any of those as resolved would tell an operator that rows are safe when they are
 // not.
 type Journal struct {
-	status func() relay.Status
+	status func() Status
 	log    *slog.Logger
 
 	mu   sync.Mutex
@@ -61,7 +60,7 @@ type Repair struct {
 }
 
 // NewJournal returns a journal of the relay with that status.
-func NewJournal(status func() relay.Status, log *slog.Logger) *Journal {
+func NewJournal(status func() Status, log *slog.Logger) *Journal {
 	return &Journal{status: status, log: log}
 }
 
@@ -132,7 +131,7 @@ func (j *Journal) update() {
 
 	for _, p := range list {
 		if p.Code != problem.StdoutOnly { // the user has asked for that
-			j.noteListed(p, list, st.Role == relay.RoleActive)
+			j.noteListed(p, list, st.Role == RoleActive)
 		}
 	}
 	for _, in := range slices.Clone(j.open) {
@@ -170,7 +169,7 @@ func (j *Journal) logChange(previous string, in *incident) {
 }
 
 // noteUnlisted ends an incident whose problem has left the list, once that proves something.
-func (j *Journal) noteUnlisted(in *incident, st *relay.Status, list []problem.Problem) {
+func (j *Journal) noteUnlisted(in *incident, st *Status, list []problem.Problem) {
 	underAnother := slices.ContainsFunc(list, func(p problem.Problem) bool { return slices.Contains(p.Includes, in.Code) })
 	// Several incidents can continue as one problem, such as two stalled topics of a table that has lost its rule. And
 	// the new problem can appear just before the old one leaves the list.
@@ -189,11 +188,11 @@ func (j *Journal) noteUnlisted(in *incident, st *relay.Status, list []problem.Pr
 	case in.absentSince.IsZero():
 		in.absentSince = time.Now()
 	case time.Since(in.absentSince) < resolvedAfter:
-	case in.ofActive && st.Role != relay.RoleActive:
+	case in.ofActive && st.Role != RoleActive:
 		j.forget(in)
 		j.log.Info("no longer following a problem, because another instance is active now",
 			"problem", in.ID, "code", string(in.Code))
-	case in.Code == problem.StandbyUnfit && st.Role == relay.RoleActive: // only a standby runs those checks
+	case in.Code == problem.StandbyUnfit && st.Role == RoleActive: // only a standby runs those checks
 		j.forget(in)
 		j.log.Info("no longer following a problem, because this instance is active now",
 			"problem", in.ID, "code", string(in.Code))
@@ -231,12 +230,12 @@ func (in *incident) isIn(list []problem.Problem) bool {
 }
 
 // wasMeasured reports whether list, the problems of st, would have the incident's problem if its cause remained.
-func (in *incident) wasMeasured(st *relay.Status, list []problem.Problem) bool {
+func (in *incident) wasMeasured(st *Status, list []problem.Problem) bool {
 	// A relay that has stopped does not run all of its checks. If only topics are stalled, it is publishing the others.
 	hasStopped := slices.ContainsFunc(list, func(p problem.Problem) bool {
 		return p.Code != problem.TopicStalled && slices.Contains(problem.Stops, p.Code)
 	})
-	runsChecks := !hasStopped && (st.Ready || in.Blocks && st.Cause == relay.CauseTopic)
+	runsChecks := !hasStopped && (st.Ready || in.Blocks && st.Cause == CauseTopic)
 	// Only a save shows that the checkpoint store works again. A stall can hide the problem without ending it.
 	if in.Code == problem.CheckpointFailing && !st.Ready && !st.Checkpoint.SavedAt.After(in.lastListed) {
 		return false

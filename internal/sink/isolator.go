@@ -1,5 +1,4 @@
-// Package stall is how a sink reports its stalled topics and returns their records, so that they can wait elsewhere.
-package stall
+package sink
 
 import (
 	"time"
@@ -7,18 +6,19 @@ import (
 	"outbox-relay/router"
 )
 
-// Sink is implemented by a sink whose topics can stall one by one. Its methods are safe for concurrent use and do not
-// block. Its Publish and Refuse accept a record that fits even if their context has ended.
-type Sink interface {
+// Isolator is how a sink reports its stalled topics and returns their records, so that they can wait elsewhere. Its
+// methods are safe for concurrent use and do not block. The Publish and Refuse of such a sink accept a record that fits
+// even if their context has ended.
+type Isolator interface {
 	// Stalling receives after a topic or a partition has stalled.
 	Stalling() <-chan struct{}
 	// Stalls returns the topics with records that cannot be published now.
-	Stalls() []Topic
+	Stalls() []StalledTopic
 	// Recall removes the stalled records of a topic, if take is set, and returns them. The records of a key are in order,
 	// and none of that key that stays is later. The first record of each stalled partition stays, to find out when the
 	// stall ends, and so does a batch that may be in the log. keep gives each that stays a new sequence number, unless
 	// it is being sent; it must not call the Sink. Publish must not run meanwhile.
-	Recall(topic string, take bool, keep func(rec *router.Record, seq uint64) uint64) []Record
+	Recall(topic string, take bool, keep func(rec *router.Record, seq uint64) uint64) []RecalledRecord
 	// Unacknowledged passes visit every record that it still has, also once it has stopped. visit must not call the
 	// Sink, except for PartitionOf.
 	Unacknowledged(visit func(*router.Record))
@@ -26,8 +26,8 @@ type Sink interface {
 	PartitionOf(rec *router.Record, n int32) int32
 }
 
-// Topic is a stalled topic.
-type Topic struct {
+// StalledTopic is a topic whose records cannot be published now.
+type StalledTopic struct {
 	Name string
 	// Count is its number of partitions, or 0 if that is unknown. Partitions are the stalled ones, or nil for all.
 	Count      int32
@@ -60,8 +60,8 @@ type Row struct {
 // RowOf returns the row of a record. The result shares no memory with the record's buffers.
 func RowOf(rec *router.Record) Row { return Row{Table: rec.Table, ID: string(rec.ID)} }
 
-// Record is a recalled record.
-type Record struct {
+// RecalledRecord is a record that Isolator.Recall has removed from the sink.
+type RecalledRecord struct {
 	*router.Record
 
 	Seq     uint64

@@ -1,4 +1,4 @@
-package relay
+package poison
 
 import (
 	"fmt"
@@ -10,7 +10,7 @@ import (
 )
 
 // A dead letter is a poison row's record with extra dead-letter-* headers, which say why the record failed and where it
-// was meant to go. poison_deadletter.go declares and writes those headers. This file reads them, and restores the
+// was meant to go. deadletter.go declares and writes those headers. This file reads them, and restores the
 // original record so that "outbox-relay redrive" can publish it.
 //
 // A dead letter may be incomplete, in two ways: the router could not build a part of the record, or the dead-letter
@@ -43,8 +43,8 @@ type DeadLetterInfo struct {
 // dead-letter topic, and a dead letter before that offset counts as published if [Redrive] accepts it.
 var redrivableReasons = map[string]bool{
 	"too_large": true, "invalid_timestamp": true, "invalid_partition": true, "refused": true,
-	"policy_violation": true, reasonParked: true,
-	string(router.ReasonSchemaMismatch): true, reasonTopicSkipped: true,
+	"policy_violation": true, ReasonParked: true,
+	string(router.ReasonSchemaMismatch): true, ReasonTopicSkipped: true,
 }
 
 // maxTimestamp is the latest timestamp that can be published, in milliseconds. It is in the year 2262, after which a

@@ -1,4 +1,4 @@
-package report
+package status
 
 import (
 	"strings"
@@ -6,11 +6,10 @@ import (
 	"time"
 
 	"outbox-relay/internal/problem"
-	"outbox-relay/relay"
 )
 
 func TestAStandbyGivesNoAllClearForTheRows(t *testing.T) {
-	st := &relay.Status{Role: relay.RoleStandby, Ready: true, Problems: []problem.Problem{}}
+	st := &Status{Role: RoleStandby, Ready: true, Problems: []problem.Problem{}}
 	if got := Headline(st, st.Problems); !strings.Contains(got, "ask the active instance") {
 		t.Errorf("the headline is %q", got)
 	}
@@ -37,7 +36,7 @@ func TestUpdatedRowsAreNotSaidToBeAbsent(t *testing.T) {
 		for code, n := range counts {
 			list = append(list, problem.Problem{Code: code, Rows: problem.Rows{Count: n}})
 		}
-		if got := Headline(new(relay.Status), list); !strings.HasSuffix(got, want) {
+		if got := Headline(new(Status), list); !strings.HasSuffix(got, want) {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}
@@ -46,7 +45,7 @@ func TestUpdatedRowsAreNotSaidToBeAbsent(t *testing.T) {
 func TestTheHeadlineOfAHaltDoesNotCountOnlyItsFirstRow(t *testing.T) {
 	for _, code := range problem.Halts {
 		list := []problem.Problem{{Code: code, Blocks: true, Rows: problem.Rows{Count: 1}}}
-		got := Headline(&relay.Status{Halted: "halted"}, list)
+		got := Headline(&Status{Halted: "halted"}, list)
 		if want := "halted. 1 problem: all new rows are waiting."; got != want {
 			t.Errorf("%s: got %q, want %q", code, got, want)
 		}
@@ -55,7 +54,7 @@ func TestTheHeadlineOfAHaltDoesNotCountOnlyItsFirstRow(t *testing.T) {
 
 // A starting relay has yet to find out whether it has a dead-letter topic at all.
 func TestAStartingRelayDoesNotMentionDeadLetters(t *testing.T) {
-	st := &relay.Status{Cause: relay.CauseStarting}
+	st := &Status{Cause: CauseStarting}
 	if got, want := Headline(st, st.Problems), "starting. Still checking for problems."; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
@@ -63,8 +62,8 @@ func TestAStartingRelayDoesNotMentionDeadLetters(t *testing.T) {
 
 func TestTheHeadlineSaysThatAListIsIncomplete(t *testing.T) {
 	t.Parallel()
-	st := &relay.Status{
-		Role: relay.RoleActive, Ready: true, Checking: []problem.Code{problem.RowsPending},
+	st := &Status{
+		Role: RoleActive, Ready: true, Checking: []problem.Code{problem.RowsPending},
 		Problems: []problem.Problem{{Code: problem.RuleWarning}},
 	}
 	if got, want := Headline(st, st.Problems), "publishing. 1 problem. Still checking for more."; got != want {
@@ -79,7 +78,7 @@ func TestTheHeadlineSaysThatAListIsIncomplete(t *testing.T) {
 
 func TestTheHeadlineDoesNotSayPublishingWhileKafkaIsUnavailable(t *testing.T) {
 	t.Parallel()
-	st := &relay.Status{Role: relay.RoleActive, Cause: relay.CauseTopic, Stall: &relay.StallStatus{OthersFlow: true}}
+	st := &Status{Role: RoleActive, Cause: CauseTopic, Stall: &Stall{OthersFlow: true}}
 	for code, want := range map[problem.Code]string{
 		problem.TopicStalled: "publishing, except to stalled topics.", problem.KafkaUnavailable: "not publishing.",
 	} {
@@ -90,21 +89,21 @@ func TestTheHeadlineDoesNotSayPublishingWhileKafkaIsUnavailable(t *testing.T) {
 }
 
 func TestAnInstanceWhoseLeaseHasExpiredDoesNotLookActive(t *testing.T) {
-	st := &relay.Status{Role: relay.RoleActive, Ready: true, Problems: []problem.Problem{}}
-	if Role(st) != "active" || !strings.HasPrefix(Headline(st, nil), "publishing") {
-		t.Errorf("with the lease: %q, %q", Role(st), Headline(st, nil))
+	st := &Status{Role: RoleActive, Ready: true, Problems: []problem.Problem{}}
+	if RoleText(st) != "active" || !strings.HasPrefix(Headline(st, nil), "publishing") {
+		t.Errorf("with the lease: %q, %q", RoleText(st), Headline(st, nil))
 	}
 
 	st.LeaseExpiredAt = time.Date(2030, 1, 2, 3, 4, 5, 0, time.UTC)
-	if !strings.Contains(Role(st), "expired at 2030-01-02T03:04:05Z") ||
+	if !strings.Contains(RoleText(st), "expired at 2030-01-02T03:04:05Z") ||
 		!strings.Contains(Headline(st, nil), "a standby may have taken over") {
-		t.Errorf("without the lease: %q, %q", Role(st), Headline(st, nil))
+		t.Errorf("without the lease: %q, %q", RoleText(st), Headline(st, nil))
 	}
 }
 
 func TestAHealthyRelayDoesNotWaitForKafka(t *testing.T) {
 	for oldest, want := range map[float64]bool{0.004: false, 0.9: false, 3: true} {
-		st := &relay.Status{Sink: relay.SinkStatus{InFlightRecords: 5, OldestSeconds: oldest}}
+		st := &Status{Sink: Sink{InFlightRecords: 5, OldestSeconds: oldest}}
 		if got := WaitsForKafka(st); got != want {
 			t.Errorf("the oldest record is %v s old: got %t", oldest, got)
 		}

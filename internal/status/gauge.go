@@ -1,16 +1,15 @@
-package report
+package status
 
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"outbox-relay/internal/problem"
-	"outbox-relay/relay"
 )
 
 var problemsDesc = prometheus.NewDesc("outbox_relay_problems", "Problems that status lists.", []string{"code"}, nil)
 
 // Gauge exports the number of problems for every code.
-type Gauge struct{ Status func() relay.Status }
+type Gauge struct{ Status func() Status }
 
 // Describe implements prometheus.Collector.
 func (*Gauge) Describe(ch chan<- *prometheus.Desc) { ch <- problemsDesc }
