@@ -124,6 +124,13 @@ func (s *idleSession) send(commitMicros int64) uint64 {
 // emptyStalledSink has stalled topics, and none of their records.
 type emptyStalledSink struct{ stalledSink }
 
+// Stalling is always ready, so that the holding sink keeps looking at the topics.
+func (emptyStalledSink) Stalling() <-chan struct{} {
+	ready := make(chan struct{})
+	close(ready)
+	return ready
+}
+
 func (emptyStalledSink) Unacknowledged(func(*router.Record))     {}
 func (emptyStalledSink) PartitionOf(*router.Record, int32) int32 { return 0 }
 
@@ -142,20 +149,27 @@ func (s *idleSession) stallOrders() *emptyStalledSink {
 // spool is like send, but the record waits in the spool for its stalled topic.
 func (s *idleSession) spool(t *testing.T, commitMicros int64) *emptyStalledSink {
 	t.Helper()
+	return s.spoolWith(t, func(rec *router.Record) error {
+		return s.stalls.holding.Publish(t.Context(), rec, s.send(commitMicros))
+	})
+}
+
+// spoolWith stalls the topic "orders", and lets enqueue pass a record of that topic to the holding sink.
+func (s *idleSession) spoolWith(t *testing.T, enqueue func(*router.Record) error) *emptyStalledSink {
+	t.Helper()
 	const room = 64 << 20
 	s.opts.Isolation = &Isolation{
 		Spool: room, Dir: t.TempDir(), Disk: room, Memory: room, Window: room,
 	}
-	sink := s.stallOrders()
-	s.stalls.holdingSink = newHoldingSink(s.stalls, s.out)
+	stalled := s.stallOrders()
+	s.isolateTopics().Refresh()
 	t.Cleanup(s.stalls.close)
-	s.stalls.holdingSink.refreshStalls()
 
 	rec := &router.Record{Topic: "orders", Key: []byte("k"), Position: []byte(trialRow), Partition: router.AnyPartition}
-	if err := s.stalls.holdingSink.Publish(t.Context(), rec, s.send(commitMicros)); err != nil || len(s.out.events) > 0 {
+	if err := enqueue(rec); err != nil || len(s.out.events) > 0 {
 		t.Fatalf("the record is not spooled: %v", err)
 	}
-	return sink
+	return stalled
 }
 
 func TestTheCleanupLearnsWhatKeepsItFromDeleting(t *testing.T) {

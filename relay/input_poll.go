@@ -18,7 +18,7 @@ type pollInput struct {
 	*poll.Poller
 
 	pump       *pump
-	holding    *holdingSink // nil unless stalled topics are isolated
+	holding    *hold.Sink   // nil unless stalled topics are isolated
 	lastReport *hold.Report // the stalls that the poller was last told to avoid
 	claim      *poll.Claim  // of the current row
 
@@ -44,7 +44,7 @@ func (s *session) openPolling() error {
 	s.onAck = in.acked
 	s.poison.onFailed = in.recordFailure
 	s.tasks = append(s.tasks, poller.Run)
-	in.holding, in.lastReport = s.stalls.holdingSink, &hold.Report{}
+	in.holding, in.lastReport = s.stalls.holding, &hold.Report{}
 	s.stalls.onRecordHeld = in.renumberHeld
 	s.stalls.pendingRowCounts = poller.Avoided
 	s.stalls.skips.checkCanMarkFailed = func() error { return in.claim.CanFail() }
@@ -52,12 +52,12 @@ func (s *session) openPolling() error {
 }
 
 // avoidStalled tells the poller to leave the rows of stalled topics pending in their tables. Rows that the poller has
-// already claimed wait in the holdingSink, so their order does not depend on when the poller learns of a change.
+// already claimed wait in the hold.Sink, so their order does not depend on when the poller learns of a change.
 func (in *pollInput) avoidStalled() {
 	if in.holding == nil {
 		return
 	}
-	switch report := in.holding.report.Load(); {
+	switch report := in.holding.Report(); {
 	case report.HoldsSame(in.lastReport):
 	case len(report.Topics) == 0:
 		in.lastReport = report
@@ -74,12 +74,15 @@ const maxHeldClaims = 10_000
 // returnHeldRows gives the held rows back to the poller once there are too many. They stay pending in their tables,
 // where a later scan finds them in order.
 func (in *pollInput) returnHeldRows(ctx context.Context) error {
-	if in.holding == nil || in.holding.report.Load().Spooled <= maxHeldClaims {
+	if in.holding == nil || in.holding.Report().Spooled <= maxHeldClaims {
 		return nil
 	}
-	seqs, err := in.holding.trim()
+	seqs, err := in.holding.Trim()
+	if err != nil {
+		return &restart{cause: err}
+	}
 	if len(seqs) == 0 {
-		return err
+		return nil
 	}
 
 	claims := make([]*poll.Claim, len(seqs))
@@ -87,9 +90,9 @@ func (in *pollInput) returnHeldRows(ctx context.Context) error {
 		claims[i], _ = in.takeClaim(hold.ID(seq))
 	}
 	in.Return(ctx, claims)
-	in.pump.progress.wakeIfAdvanced(in.pump.tracker.Acked(in.holding.ackHeldRecords(seqs)))
+	in.pump.progress.wakeIfAdvanced(in.pump.tracker.Acked(in.holding.AckHeld(seqs)))
 
-	in.lastReport = in.holding.report.Load()
+	in.lastReport = in.holding.Report()
 	in.Avoid(in.lastReport.Holds)
 	return nil
 }

@@ -112,12 +112,9 @@ func newSession(r *Relay, store checkpoint.Store, c *checkpoint.Checkpoint, term
 		opts: s.opts, log: s.log, saved: s.saved, tracker: tracker, held: held, sourceStatus: source,
 	}
 	s.stalls = &stalls{
-		opts: s.opts, log: s.log, pause: s.pause, tracker: tracker, progress: s.progress, saved: s.saved,
-		poison: s.poison, binlogRetention: s.headroom, held: held, skips: topicSkips{stored: c.TopicSkips},
-		hooks: stallHooks{
-			acked: s.acked, poisoned: s.poisoned, recordLoss: s.recordLoss, endSession: s.end,
-			allowed: s.allowed, lastSave: s.lastSave, sourceStatus: source,
-		},
+		opts: s.opts, log: s.log, tracker: tracker, progress: s.progress, saved: s.saved,
+		binlogRetention: s.headroom, held: held, skips: topicSkips{stored: c.TopicSkips},
+		hooks: stallHooks{recordLoss: s.recordLoss, allowed: s.allowed, lastSave: s.lastSave, sourceStatus: source},
 	}
 	if loaded := r.history.last.Load(); loaded != nil {
 		s.stalls.loadedStall = loaded.Stalled
@@ -192,8 +189,7 @@ func (s *session) open(reg prometheus.Registerer) (err error) {
 		reg.MustRegister(s.auditor)
 	}
 
-	hooks := sink.Hooks{Acked: s.acked, Judge: s.poison.apply, Poisoned: s.poisoned, Allowed: s.allowed, Lost: s.recordLoss}
-	if s.sink, err = s.opts.OpenSink(hooks, reg); err != nil {
+	if s.sink, err = s.opts.OpenSink(s.sinkHooks(), reg); err != nil {
 		return err
 	}
 	if t, ok := s.sink.(sink.Transactional); ok {
@@ -206,12 +202,16 @@ func (s *session) open(reg prometheus.Registerer) (err error) {
 		defer s.encoder.register(reg)
 	}
 
-	s.pump = newPump(s, s.stalls.wrapSink(s.sink, s.encoder))
-	s.tasks = append(s.tasks, s.stalls.run, func(ctx context.Context) { s.headroom.run(ctx, reg) })
+	s.pump = newPump(s, s.wrapSink())
+	s.tasks = append(s.tasks, s.stalls.watchPurges, func(ctx context.Context) { s.headroom.run(ctx, reg) })
 	if s.opts.OpenPoller != nil {
 		return s.openPolling()
 	}
 	return s.openBinlog()
+}
+
+func (s *session) sinkHooks() sink.Hooks {
+	return sink.Hooks{Acked: s.acked, Judge: s.poison.apply, Poisoned: s.poisoned, Allowed: s.allowed, Lost: s.recordLoss}
 }
 
 // currentInput returns the input that is being read. Safe for concurrent use.

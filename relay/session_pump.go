@@ -35,7 +35,7 @@ type pump struct {
 	pause    *pauseState
 	activity *activity
 
-	sink      sink.Sink  // a holdingSink if stalled topics are isolated
+	sink      sink.Sink  // a hold.Sink if stalled topics are isolated
 	committer *committer // nil unless the sink is Transactional
 	tracker   *checkpoint.Tracker
 	progress  *progress

@@ -10,6 +10,7 @@ import (
 
 	"outbox-relay/internal/sink"
 	"outbox-relay/internal/support/backoff"
+	"outbox-relay/relay/hold"
 	"outbox-relay/router"
 )
 
@@ -21,7 +22,7 @@ type retryingEncoder struct {
 	encoder sink.Encoder
 	flush   func() // of the sink
 	log     *slog.Logger
-	holding *holdingSink // if not nil, a record waits there for its schema, and other topics continue
+	holding *hold.Sink // if not nil, a record waits there for its schema, and other topics continue
 	wait    atomic.Pointer[schemaWait]
 }
 
@@ -47,19 +48,19 @@ func (e *retryingEncoder) register(reg prometheus.Registerer) {
 	reg.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "outbox_relay_schema_registry_stalled", Help: "1 while publishing waits for a schema from the registry.",
 	}, func() float64 {
-		if e.wait.Load() == nil && !e.holding.awaitsAnySchema() {
-			return 0
+		if e.wait.Load() != nil || e.holding != nil && e.holding.AwaitsAnySchema() {
+			return 1
 		}
-		return 1
+		return 0
 	}))
 }
 
 // encode retries until the record is encoded, and otherwise returns a *router.Poison or ctx's error. If e.holding is
-// set, encode does not retry. It leaves rec.Subject set, which makes the holdingSink hold the record.
+// set, encode does not retry. It leaves rec.Subject set, which makes the hold.Sink hold the record.
 func (e *retryingEncoder) encode(ctx context.Context, rec *router.Record) error {
 	mayHold := e.holding != nil && rec.Subject != ""
 	// The topic's records are already waiting for a schema, so this record joins them without another request.
-	if mayHold && e.holding.awaitsSchema(rec.Topic) {
+	if mayHold && e.holding.AwaitsSchema(rec.Topic) {
 		return nil
 	}
 
@@ -68,7 +69,7 @@ func (e *retryingEncoder) encode(ctx context.Context, rec *router.Record) error 
 		return err
 	}
 	if mayHold {
-		e.holding.awaitSchema(rec, err)
+		e.holding.AwaitSchema(rec, err)
 		return ctx.Err()
 	}
 

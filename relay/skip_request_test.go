@@ -171,7 +171,7 @@ func TestASkipPassesTheEarlierRowsOfItsTransactionOnlyIfKafkaHasThem(t *testing.
 		s := newIdleSession(t)
 		if state == "spooled" {
 			s.spool(t, 100)
-			s.stalls.holdingSink.releaseState.enter(haltedAtPoison)
+			s.stalls.holding.NotePoisonHalt(&poison.Poison{Table: "app.o", Topic: "orders"})
 		} else if state == "aborted" {
 			s.committer = newCommitter(abortedSink{}, s.saver, s.progress, s.opts.Points)
 			s.committer.enqueueCtx = t.Context()

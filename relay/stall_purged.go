@@ -54,7 +54,7 @@ func (r *Relay) purgedRowsError() error {
 
 // watchPurges calls refreshPurged periodically until ctx ends.
 func (s *stalls) watchPurges(ctx context.Context) {
-	for backoff.Sleep(ctx, headroomInterval) == nil {
+	for s.opts.Purged != nil && backoff.Sleep(ctx, headroomInterval) == nil {
 		s.refreshPurged(ctx)
 	}
 }
@@ -111,13 +111,13 @@ func (s *stalls) purgedRowsError() error {
 
 	// gap has the purged transactions that a new session would need. The tracker advances past held rows, so if its
 	// position contains a part of the gap, this session has read that part. Rows can be held only if there is a
-	// holdingSink.
+	// hold.Sink.
 	gap := gtid.Minus(purged, s.restartPosition())
 	gapWasRead := !gtid.Minus(gap, s.tracker.Position().Set).Equal(gap)
-	heldRowsPurged := gapWasRead && s.holdingSink != nil
+	heldRowsPurged := gapWasRead && s.holding != nil
 
 	switch {
-	case heldRowsPurged && s.holdingSink.releaseState.isStopped():
+	case heldRowsPurged && s.holding.ReleasesStopped():
 		// The halt has stopped the publishing of held rows, so ending the stall would not save them.
 		return errPurgedRowsHalted
 	case heldRowsPurged, !gap.IsEmpty() && s.inFlightRowsStalled():

@@ -229,14 +229,14 @@ func (s *stalls) restartForTopicSkip(ctx context.Context, err error, unfinished 
 	}
 
 	// Check the topic again, because the stall may have ended while the session was stopping.
-	if s.holdingSink != nil {
-		s.holdingSink.refreshStalls() // updates the counts of waiting rows
+	if s.holding != nil {
+		s.holding.Refresh() // updates the counts of waiting rows
 	}
 	rows, refused := s.rowsToSkip(req.Topic)
 	// If the topic is isolated, the skip records where each partition's waiting rows begin in the spool. Otherwise the
 	// rows wait in the sink or the pump, and planTopicSkip makes the skip cover the topic's rows from the checkpoint's
 	// position on.
-	if refused == nil && s.holdingSink != nil && s.opts.OpenPoller == nil {
+	if refused == nil && s.holding != nil && s.opts.OpenPoller == nil {
 		refused = s.recordFirstWaitingRows(&req.TopicSkip, err)
 	}
 	if refused != nil {
@@ -293,7 +293,7 @@ func (s *stalls) recordFirstWaitingRows(skip *checkpoint.TopicSkip, ended error)
 
 	// Unpublished visits the topic's unpublished records, and extendSkipToRecord makes First cover each of them.
 	skip.Partitions = s.waitingTopics()[skip.Topic].Count
-	err := s.holdingSink.holder.Unpublished(skip.Topic, func(rec *router.Record) { extendSkipToRecord(skip, s.sink, rec) })
+	err := s.holding.Unpublished(skip.Topic, func(rec *router.Record) { extendSkipToRecord(skip, s.sink, rec) })
 	if err != nil {
 		return fmt.Errorf("%w; run the command again", err)
 	}

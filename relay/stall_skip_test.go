@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -198,7 +199,7 @@ func TestSpooledRowsCanBeTheOnlyCopy(t *testing.T) {
 		s.spool(t, 100)
 		s.purgeThrough(c.purged)
 		if c.halted {
-			s.stalls.holdingSink.releaseState.enter(haltedAtPoison)
+			s.stalls.holding.NotePoisonHalt(&poison.Poison{Table: "app.o", Topic: "orders"})
 		}
 
 		for round := range 2 {
@@ -231,16 +232,21 @@ func TestASpooledPoisonRowIsDiscardedOnlyByItsPolicy(t *testing.T) {
 		poison.Skip:       {false, false, "in its turn"},
 		poison.DeadLetter: {true, false, "in its turn, k"},
 	} {
-		s := newIdleSession(t)
-		s.opts.PoisonPolicy = func(int) poison.Policy { return poison.Policy{Action: action, Topic: "dead"} }
-		s.spool(t, 100).topics = nil
-		h := s.stalls.holdingSink
-		h.refreshStalls()
+		synctest.Test(t, func(t *testing.T) {
+			s := newIdleSession(t)
+			s.opts.PoisonPolicy = func(int) poison.Policy { return poison.Policy{Action: action, Topic: "dead"} }
+			bad := poison.FromRouter(&router.Poison{Position: trialRow, Table: "app.o", Topic: "orders"})
+			s.spoolWith(t, func(rec *router.Record) error {
+				return s.stalls.holding.Refuse(t.Context(), rec, s.send(100), bad)
+			}).topics = nil
 
-		h.releaseLocked(h.nextToReleaseLocked(releaserQueues), poisonHalt().Poison)
-		waits, sent := s.stalls.held.Has("orders"), strings.Join(s.out.events, ", ")
-		if waits != want.waits || s.hasEnded() != want.halts || sent != want.sent {
-			t.Errorf("action %d: the row waits: %t, the relay halts: %t, and sent %q", action, waits, s.hasEnded(), sent)
-		}
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			s.stalls.holding.RunReleases(ctx)
+			waits, sent := s.stalls.held.Has("orders"), strings.Join(s.out.events, ", ")
+			if waits != want.waits || s.hasEnded() != want.halts || sent != want.sent {
+				t.Errorf("action %d: the row waits: %t, the relay halts: %t, and sent %q", action, waits, s.hasEnded(), sent)
+			}
+		})
 	}
 }

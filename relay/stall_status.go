@@ -29,8 +29,8 @@ import (
 // from the real sink, if that sink can report stalls. It is safe for concurrent use.
 func (s *stalls) waitingTopics() map[string]hold.TopicReport {
 	topics := map[string]hold.TopicReport{}
-	if s.holdingSink != nil {
-		maps.Copy(topics, s.holdingSink.report.Load().Topics)
+	if s.holding != nil {
+		maps.Copy(topics, s.holding.Report().Topics)
 	} else if s.sink != nil {
 		for _, t := range s.sink.Stalls() {
 			topics[t.Name] = hold.TopicReport{StalledTopic: t, Stalled: true}
@@ -62,30 +62,6 @@ func (s *stalls) waitingTopics() map[string]hold.TopicReport {
 	return topics
 }
 
-// addWaitsToStats adds the held records, and the topics whose schema is unavailable, to stats. It is safe for
-// concurrent use.
-func (h *holdingSink) addWaitsToStats(stats *sink.Stats) {
-	report := h.report.Load()
-	stats.Records += report.Spooled
-	// The age of the oldest held record comes from h.held. While h.held has any record, stats counts at least one,
-	// whatever the report says.
-	if oldest, ok := h.held.Oldest(); ok {
-		stats.Records, stats.OldestAge = max(stats.Records, 1), max(stats.OldestAge, time.Since(oldest))
-	}
-
-	for _, name := range slices.Sorted(maps.Keys(report.Topics)) {
-		if t := report.Topics[name]; t.SchemaErr != nil {
-			stats.AddSchemaWait(name, t.SchemaSince, t.SchemaErr)
-		}
-	}
-}
-
-// awaitsAnySchema reports whether a topic is waiting for its schema. h may be nil.
-func (h *holdingSink) awaitsAnySchema() bool {
-	return h != nil && slices.ContainsFunc(slices.Collect(maps.Values(h.report.Load().Topics)),
-		func(t hold.TopicReport) bool { return t.SchemaErr != nil })
-}
-
 // bufferFull reports whether the pump has been waiting a long time for room in the in-flight buffer, as opposed to room
 // in the spool. oldest is the age of the oldest unacknowledged record.
 func (s *stalls) bufferFull(oldest time.Duration) bool {
@@ -95,9 +71,9 @@ func (s *stalls) bufferFull(oldest time.Duration) bool {
 		return false
 	}
 
-	// Without a holdingSink, the pump cannot be waiting for the spool. With one, the buffer is the cause if the real sink
+	// Without a hold.Sink, the pump cannot be waiting for the spool. With one, the buffer is the cause if the real sink
 	// had no room for the latest record, or if the limit on unacknowledged transactions is reached.
-	return s.holdingSink == nil || s.holdingSink.lastEnqueueIs(enqueueSinkFull) ||
+	return s.holding == nil || s.holding.BufferFull() ||
 		s.tracker.InFlight() >= s.opts.MaxInFlight
 }
 
@@ -140,9 +116,9 @@ func (s *stalls) addToStatus(st *status.Status, bufferIsFull bool, found *proble
 		return cmp.Or(topics[a.Topic].Oldest.Compare(topics[b.Topic].Oldest), cmp.Compare(a.Topic, b.Topic))
 	})
 
-	h := s.holdingSink
+	h := s.holding
 	if polling := s.pendingRowCounts != nil; h != nil && !polling {
-		summary.RoomBytes = new(h.report.Load().Room)
+		summary.RoomBytes = new(h.Report().Room)
 	}
 	// The oldest binlog that the relay still needs is as old as its lag. The retention is 0 if it is unknown.
 	if retention := s.binlogRetention.retention(); retention > 0 {
@@ -164,13 +140,13 @@ func (s *stalls) addToStatus(st *status.Status, bufferIsFull bool, found *proble
 	st.Stall = summary
 
 	// Say how the stall affects the other topics.
-	spoolStopsReading := h != nil && (h.lastEnqueueIs(enqueueSpoolFull) || h.budget.Refused())
+	spoolStopsReading := h != nil && (h.SpoolErr() != nil || h.ReaderWaits())
 	switch {
 	case spoolStopsReading: // the spool had no room for the pump's latest record, or for the reader's next transaction
 		st.CaughtUp = false
 		found.setStallEffect(why.After("reading has stopped for all topics, because "))
-	case h != nil && h.report.Load().Err != nil: // the spool has failed, but the in-flight buffer still has room
-		found.setStallEffect(spoolProblem(h.report.Load().Err).After("all topics will soon wait, because "))
+	case h != nil && h.Report().Err != nil: // the spool has failed, but the in-flight buffer still has room
+		found.setStallEffect(spoolProblem(h.Report().Err).After("all topics will soon wait, because "))
 	case kafkaIsUp: // if all of Kafka is down, there are no other topics to speak of
 		found.stallEffect = describeOtherTopics(summary, time.UnixMicro(s.progress.lastAck.Load()))
 	}
@@ -195,7 +171,7 @@ func describeOtherTopics(summary *status.Stall, lastAck time.Time) string {
 //
 // Several cases can apply at once, so each cause is tested before its symptoms:
 //  1. The spool has refused the pump's latest record (spoolErr), or the binlog reader's next transaction
-//     (budget.Refused).
+//     (ReaderWaits).
 //  2. The relay is halted or paused.
 //  3. The other topics cannot go ahead: delivery is exactly-once, the pump waits for a schema, or no broker responds.
 //  4. The pump is waiting for the in-flight buffer, the source or the marker.
@@ -204,15 +180,15 @@ func describeOtherTopics(summary *status.Stall, lastAck time.Time) string {
 // For example, if Kafka is down, the in-flight buffer fills up too, but the reason is "no broker responds".
 func (s *stalls) whyBlocked(st *status.Status, kafkaIsUp, bufferIsFull bool) problem.Problem {
 	var spoolErr error
-	if s.holdingSink != nil {
-		spoolErr = s.holdingSink.lastEnqueue.Load().cause
+	if s.holding != nil {
+		spoolErr = s.holding.SpoolErr()
 	}
 
 	why := problem.Problem{Code: problem.PublishingStuck}
 	switch {
 	case spoolErr != nil:
 		return spoolProblem(spoolErr)
-	case s.holdingSink != nil && s.holdingSink.budget.Refused():
+	case s.holding != nil && s.holding.ReaderWaits():
 		why.What, why.Steps = "the next transaction does not fit into limits.spool beside the waiting rows", stepsSpoolFull
 	case st.Halt != nil:
 		why.What = "the relay is halted"

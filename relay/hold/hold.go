@@ -1,7 +1,7 @@
 // Package hold keeps the records of stalled topics out of a sink. Those records would otherwise fill the sink's buffer,
 // and one missing topic would stop all the others. A Holder stores the records in a spool and later releases them in
-// order, and a Ledger keeps the checkpoint before them. The package starts no goroutine and reads no clock. DESIGN.md
-// has an example and the invariants.
+// order, and a Ledger keeps the checkpoint before them. Neither starts a goroutine or reads a clock. A Sink adds the
+// goroutines and the lock, and is what the relay uses. DESIGN.md has an example and the invariants.
 package hold
 
 import (

@@ -1,8 +1,8 @@
-package relay
+package hold
 
 import "sync/atomic"
 
-// A holdingSink stands between the pump and the Kafka publisher (the real sink). It keeps the records of stalled topics
+// A Sink stands between the pump and the Kafka publisher (the real sink). It keeps the records of stalled topics
 // in the spool, and "releases" them to the real sink when the stall ends. This file defines its two states, which other
 // goroutines read without a lock. enqueueResult tells the status why the pump is waiting. releaseState stops the
 // releases after a halt or a spool error, because a release could then publish a key's records out of order.

@@ -1,4 +1,4 @@
-package relay
+package hold
 
 import (
 	"encoding/json"
@@ -10,7 +10,7 @@ import (
 
 // A poison row of a stalled topic waits in the spool with the topic's other rows, so that its key stays in order. The
 // poison policy applies only when the row leaves the spool. The spool stores bytes, so this file converts the row's
-// Poison (the error that explains why the row cannot be published) to JSON and back. holdingSink calls both functions.
+// Poison (the error that explains why the row cannot be published) to JSON and back. Sink calls both functions.
 
 // spooledPoison is the JSON form of a Poison that was caused by a router.Poison, which is the error of the router and
 // of the schema encoder.
@@ -26,7 +26,7 @@ type spooledPoison struct {
 	Size int64 // Poison.Size
 }
 
-// marshalPoison returns the spool's form of the *Poison in err. It takes an error because the hold.Holder also calls
+// marshalPoison returns the spool's form of the *Poison in err. It takes an error because the Holder also calls
 // it, for the poison records that it takes back from the sink.
 //
 // If no router.Poison caused the Poison, the result is nil, and the record is spooled as if it were valid. That is
