@@ -24,8 +24,8 @@ func TestRememberedColumnsGoWithThePosition(t *testing.T) {
 			return json.RawMessage(`{"at":"` + p.String() + `"}`)
 		}
 		var got []string
-		open := g.options.OpenSource
-		g.options.OpenSource = func(start *gtid.Set, hooks binlog.Hooks, reg prometheus.Registerer) (binlog.TransactionReader, error) {
+		open := g.mysql.OpenSource
+		g.mysql.OpenSource = func(start *gtid.Set, hooks binlog.Hooks, reg prometheus.Registerer) (binlog.TransactionReader, error) {
 			got = append(got, string(hooks.Columns))
 			return open(start, hooks, reg)
 		}

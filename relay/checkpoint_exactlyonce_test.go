@@ -34,7 +34,7 @@ type ledger struct {
 
 func transactional(g *rig) *ledger {
 	l := &ledger{place: g.place, due: make(chan struct{}, 1), lost: make(chan error, 1)}
-	g.options.OpenSink = func(h sink.Hooks, _ prometheus.Registerer) (sink.Sink, error) {
+	g.output.Sink = func(h sink.Hooks, _ prometheus.Registerer) (sink.Sink, error) {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		l.hooks, l.cut, l.refuse = h, nil, nil

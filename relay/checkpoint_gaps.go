@@ -15,7 +15,6 @@ import (
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/table/gaps"
-	"outbox-relay/internal/wiring"
 )
 
 // A start or a change of rules can leave rows that no source is responsible for. Package gaps decides which rows those
@@ -37,7 +36,7 @@ const (
 // returns the gaps that the session inherits from other sources.
 func (l *loader) accountForChanges(ctx context.Context, c *checkpoint.Checkpoint) (_ []checkpoint.Gap, err error) {
 	o, log := &l.relay.opts, l.relay.log
-	examiner, first := o.Wiring.Gaps, c.Time.IsZero()
+	examiner, first := o.Target.Gaps, c.Time.IsZero()
 	change := gaps.Change{
 		Now: time.Now(), Tables: o.Tables, Narrowed: examiner.Narrowed(c), Elsewhere: examiner.Elsewhere(),
 	}
@@ -47,8 +46,8 @@ func (l *loader) accountForChanges(ctx context.Context, c *checkpoint.Checkpoint
 	switch {
 	case first && o.StartSnapshot:
 		change.Snapshots = added
-	case !first && len(added) > 0 && o.AddedTables != nil:
-		change.Snapshots, err = o.AddedTables(ctx, added)
+	case !first && len(added) > 0:
+		change.Snapshots, err = o.Source.AddedTables(ctx, added)
 	}
 	if err == nil && len(added) > 0 {
 		change.Offered, err = examiner.Offered(ctx)
@@ -80,7 +79,7 @@ func (l *loader) logRemoved(c *checkpoint.Checkpoint) {
 	r := l.relay
 	switch removed := strings.Join(r.opts.unwatched(c.Tables), ", "); {
 	case removed == "":
-	case r.history.sawOtherLeader.Load() && !c.Polling:
+	case r.history.others.SawOtherLeader() && !c.Polling:
 		r.log.Info("no longer publishing tables that the previous instance watched", "tables", removed)
 	case l.token == 0:
 		r.log.Warn("the checkpoint has tables that no rule watches", "tables", removed)
@@ -90,12 +89,12 @@ func (l *loader) logRemoved(c *checkpoint.Checkpoint) {
 // mayHaveWaitingRows reports whether the session is ending before it has published the rows that are due. The time of
 // its last checkpoint must then show the next session until when those rows were waiting.
 func (s *session) mayHaveWaitingRows() bool {
-	return s.hasEnded() || s.tracker.InFlight() > 0 || !s.pause.pausedSince().IsZero() || s.opts.OpenPoller != nil
+	return s.hasEnded() || s.tracker.InFlight() > 0 || !s.pause.pausedSince().IsZero() || s.opts.polls()
 }
 
 // openGaps keeps Checkpoint.Gaps during a session.
 type openGaps struct {
-	examiner   wiring.Gaps
+	examiner   Gaps
 	tables     []string // those that have rules
 	history    *history
 	retired    *retiredTables
@@ -107,7 +106,7 @@ type openGaps struct {
 
 func newOpenGaps(r *Relay, c *checkpoint.Checkpoint, retired *retiredTables) *openGaps {
 	g := &openGaps{
-		examiner: r.opts.Wiring.Gaps, tables: r.opts.Tables, history: r.history, retired: retired,
+		examiner: r.opts.Target.Gaps, tables: r.opts.Tables, history: r.history, retired: retired,
 		recordLoss: r.recordLoss,
 	}
 	g.gaps.Store(new(c.Gaps))
@@ -194,15 +193,4 @@ func (s *session) examineGapsBeforeExit(ctx context.Context) error {
 		return s.committer.commit(ctx)
 	}
 	return s.save(ctx)
-}
-
-// noGaps is the examiner of a relay that does not publish to Kafka, and therefore cannot lose a row.
-type noGaps struct{}
-
-func (noGaps) Elsewhere() []string                                                     { return nil }
-func (noGaps) Narrowed(*checkpoint.Checkpoint) []string                                { return nil }
-func (noGaps) Offered(context.Context) ([]checkpoint.Gap, error)                       { return nil, nil }
-func (noGaps) Inherit(context.Context, *checkpoint.Checkpoint, []checkpoint.Gap) error { return nil }
-func (noGaps) Examine(context.Context, checkpoint.Gap) (gaps.Evidence, error) {
-	return gaps.Evidence{}, nil
 }

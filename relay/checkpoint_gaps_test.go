@@ -45,7 +45,7 @@ func (*examiner) Inherit(context.Context, *checkpoint.Checkpoint, []checkpoint.G
 // removesRuleDuringStall starts a relay whose checkpoint has a stall and the table app.removed, which has no rule.
 func (g *rig) removesRuleDuringStall() *examiner {
 	e := &examiner{evidence: gaps.Evidence{Undecided: true}}
-	g.options.Wiring.Gaps = e
+	g.options.Target.Gaps = e
 	g.place.stored = &checkpoint.Checkpoint{
 		Name: "orders", GTIDSet: set(g.t, uuid+":1-10"), Tables: []string{"app.outbox_events", "app.removed"},
 		Time: time.Now(), Stalled: &checkpoint.Stalled{Through: set(g.t, uuid+":1-20")},

@@ -19,6 +19,7 @@ import (
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/table/rulehistory"
+	"outbox-relay/relay/standby"
 )
 
 // Starting from the wrong checkpoint loses rows. For example, if a lost checkpoint were mistaken for a first start, the
@@ -29,9 +30,9 @@ import (
 // history is what a process remembers across sessions and reloads. Above all, it tells a first start from a lost
 // checkpoint. Only a first start may apply source.start, which can skip rows.
 type history struct {
-	firstPosition *gtid.Set                             // the result of Options.FirstPosition; only the lifecycle uses it
-	omitted       *loss.Loss                            // the result of Options.Omitted; only the lifecycle uses it
-	last          atomic.Pointer[checkpoint.Checkpoint] // the checkpoint that was last loaded or saved; immutable
+	first   *First                                // the result of Source.First; only the lifecycle uses it
+	omitted *loss.Loss                            // the result of Reviewer.Omitted; only the lifecycle uses it
+	last    atomic.Pointer[checkpoint.Checkpoint] // the checkpoint that was last loaded or saved; immutable
 
 	losses    lossState
 	openCodes openCodes
@@ -39,12 +40,7 @@ type history struct {
 	// INSERTs as it does over skipped rows, but must not log them as dropped. It forgets each row that it has passed.
 	corrected sync.Map
 
-	stoodBy       atomic.Bool // another instance was the leader and may have published
-	sawCheckpoint atomic.Bool // the store had a checkpoint while this instance stood by
-	// storeUnshared is set while Wiring.PeekStore shows that the leader saves elsewhere.
-	storeUnshared atomic.Bool
-	// sawOtherLeader is set while the stored checkpoint may have been written by an instance with other rules.
-	sawOtherLeader atomic.Bool
+	others standby.Memory
 }
 
 // editable returns a copy of c whose position and lists may be changed.
@@ -143,7 +139,7 @@ func (l *loader) nextSession(ctx context.Context) (*session, error) {
 
 // isEstablished reports whether this process has already been active or a standby. A denied login or privilege then
 // means that something has changed, so the relay retries. A new process exits instead, because its setup is wrong.
-func (l *loader) isEstablished() bool { return l.claimed || l.relay.history.sawOtherLeader.Load() }
+func (l *loader) isEstablished() bool { return l.claimed || l.relay.history.others.SawOtherLeader() }
 
 // halt is the halted state without a session: it shows why no session can start, and waits. It returns nil when it is
 // time to try again.
@@ -191,7 +187,7 @@ func (l *loader) claim(ctx context.Context, term uint64) (*session, error) {
 		r.halts.finishSkip(errors.New("another instance changed the checkpoint, so nothing was skipped"))
 		l.topicSkip.finish(errors.New("another instance changed the checkpoint, so nothing was skipped"))
 		skip, l.knownPoison, l.permit = nil, nil, nil
-		r.history.sawOtherLeader.Store(true)
+		r.history.others.NoteOtherLeader()
 	}
 
 	// Adjust the checkpoint to the operator's requests, and to the present rules and tables.
@@ -200,8 +196,11 @@ func (l *loader) claim(ctx context.Context, term uint64) (*session, error) {
 		l.knownPoison = nil // the row is skipped or tried again, so the session must not halt before it
 		l.permit = skip.plan.permit
 	}
+	for _, w := range r.opts.allWatchers() {
+		w.Prepare(ctx)
+	}
 	l.checkBehindKafka(ctx, c, r.history.last.Load() == nil)
-	if h := r.opts.RuleHistory; h != nil && h.FollowRenames != nil {
+	if h := r.opts.Target.RuleHistory; h != nil && h.FollowRenames != nil {
 		if err := h.FollowRenames(ctx, c); err != nil {
 			return nil, err
 		}
@@ -216,8 +215,8 @@ func (l *loader) claim(ctx context.Context, term uint64) (*session, error) {
 	}
 	l.dropOutdatedStall(c)
 	l.planTopicSkip(c)
-	c.RuleHistory = r.opts.RuleHistory.Continue(ctx, c, time.Now())
-	if err := r.opts.Wiring.Gaps.Inherit(ctx, c, inherited); err != nil {
+	c.RuleHistory = r.opts.Target.RuleHistory.Continue(ctx, c, time.Now())
+	if err := r.opts.Target.Gaps.Inherit(ctx, c, inherited); err != nil {
 		return nil, err
 	}
 	permit := l.planPermit(c)
@@ -254,7 +253,7 @@ func (l *loader) claim(ctx context.Context, term uint64) (*session, error) {
 	l.gap = 0
 	l.covered = covered
 	l.fencedTerm = 0
-	if r.history.sawOtherLeader.Swap(false) {
+	if r.history.others.NoteClaim() {
 		logTakeover(r.log, previous, lastSaved)
 	}
 	r.halts.clear()
@@ -278,7 +277,7 @@ func logTakeover(log *slog.Logger, previous string, lastSaved time.Time) {
 // planPermit returns the permit for a session that continues from c, or nil. c stores only the permit's range of
 // transactions, which verify needs.
 func (l *loader) planPermit(c *checkpoint.Checkpoint) *permit.Cursor {
-	read := l.relay.opts.Wiring.StandIns
+	read := l.relay.opts.Target.Corrections
 	if l.permit == nil || read == nil || c.GTIDSet.ContainsSet(l.permit.Through) {
 		l.permit = nil
 		return nil
@@ -306,7 +305,7 @@ func (l *loader) load(ctx context.Context, skip *skipRequest) (*checkpoint.Check
 		return editable(c), nil
 	case !absent && !errors.Is(err, checkpoint.ErrLost):
 		return nil, err
-	case absent && last == nil && r.history.stoodBy.Load():
+	case absent && last == nil && r.history.others.StoodBy():
 		return nil, &lostCheckpoint{cause: err, stoodBy: true}
 	case absent && last == nil:
 		return l.firstCheckpoint(ctx)
@@ -323,28 +322,24 @@ func (l *loader) load(ctx context.Context, skip *skipRequest) (*checkpoint.Check
 // position would skip the rows that were committed in between.
 func (l *loader) firstCheckpoint(ctx context.Context) (*checkpoint.Checkpoint, error) {
 	r := l.relay
-	if r.history.firstPosition == nil {
-		set, err := r.opts.FirstPosition(ctx)
+	if r.history.first == nil {
+		first, err := r.opts.Source.First(ctx)
 		if err != nil {
 			return nil, err
 		}
-		r.history.firstPosition = set
-		if r.opts.Omitted != nil {
-			r.history.omitted = r.opts.Omitted(ctx)
-		}
+		r.history.first, r.history.omitted = &first, r.opts.Target.Reviewer.Omitted(ctx)
 	}
 
+	first := r.history.first
 	c := &checkpoint.Checkpoint{
-		Name: r.opts.Name, GTIDSet: r.history.firstPosition.Clone(), Tables: r.opts.Tables, Origin: r.opts.Origin,
-	}
-	if r.opts.FirstServers != nil {
-		c.Servers = r.opts.FirstServers()
+		Name: r.opts.Name, Tables: r.opts.Tables,
+		GTIDSet: first.Position.Clone(), Servers: first.Servers, Origin: first.Origin,
 	}
 	if omitted := r.history.omitted; omitted != nil {
 		c.Losses = c.Losses.Add(*omitted, time.Now())
 	}
 	// In binlog mode, load halts a standby that takes over without a checkpoint. Polling can continue from the tables.
-	if r.opts.OpenPoller != nil && r.opts.NewAuditor != nil && r.history.sawOtherLeader.Load() {
+	if r.opts.polls() && r.opts.Target.audits() && r.history.others.SawOtherLeader() {
 		c.Losses = c.Losses.Add(loss.Loss{
 			Reason: loss.Unaudited,
 			Detail: "this instance took over without the previous one's checkpoint, which holds the progress and the " +
@@ -380,7 +375,7 @@ func (l *loader) replaceGap(ctx context.Context, c *checkpoint.Checkpoint) (cove
 		r.log.Warn("more binlogs were purged during the snapshot, which covers them", "count", l.gap)
 		return l.covered, nil
 	}
-	if covered, err = r.opts.Latest(ctx); err != nil {
+	if covered, err = r.opts.binlog().Latest(ctx); err != nil {
 		return nil, err
 	}
 	r.log.Warn("unread binlogs were purged; taking a snapshot of all tables, which misses rows deleted since "+
@@ -391,8 +386,8 @@ func (l *loader) replaceGap(ctx context.Context, c *checkpoint.Checkpoint) (cove
 
 // addToSnapshot adds the tables that match names to c's snapshot, starting one if needed.
 func (l *loader) addToSnapshot(ctx context.Context, c *checkpoint.Checkpoint, names []string) (err error) {
-	if expand := l.relay.opts.TablesOf; expand != nil {
-		if names, err = expand(ctx, names); err != nil {
+	if o := &l.relay.opts; !o.polls() {
+		if names, err = o.binlog().TablesOf(ctx, names); err != nil {
 			return err
 		}
 	}

@@ -41,7 +41,7 @@ func TestTheFirstInsertIntoARetiredTableIsAPossibleLoss(t *testing.T) {
 			Retired: []string{"shop_%.o", "app.o"}, Last: &checkpoint.Last{CommitMicros: began.UnixMicro()},
 		}
 		o := &Options{}
-		o.Wiring.Gaps = publishedElsewhere{}
+		o.Target.Gaps = publishedElsewhere{}
 
 		var losses []string
 		var tables *retiredTables

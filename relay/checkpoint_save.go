@@ -167,7 +167,7 @@ func (s *saver) build(
 	topics := s.currentTopicState()
 	cluster := s.cluster.check()
 	// In binlog mode, the first row moves the position, and that save stores the cluster too. Polling has no position.
-	clusterNeedsSave := s.opts.OpenPoller != nil && cluster != s.history.storedCluster()
+	clusterNeedsSave := s.opts.polls() && cluster != s.history.storedCluster()
 	var audit json.RawMessage
 	if s.auditState != nil {
 		audit = s.auditState() // after p, so that it has the rows that were skipped before p
@@ -432,7 +432,7 @@ func (t *trickle) continues(generation uint64) bool {
 	return t.idleIntervals < trickleEnd && t.unsaved.Load() < int64(max(trickleRecords, t.bytes/trickleBytes))
 }
 
-// mayPostpone reports whether this interval's save can be left out. See Options.TrickleSaveInterval.
+// mayPostpone reports whether this interval's save can be left out. See Timing.TrickleSaveInterval.
 func (s *saver) mayPostpone() bool {
 	if s.opts.TrickleSaveInterval == 0 {
 		return false

@@ -36,7 +36,7 @@ func TestASaveThatEndsWithItsSessionIsNoFailure(t *testing.T) {
 		var log bytes.Buffer
 		store := &hangingStore{Store: handle{g.place}}
 		g.options.Logger = slog.New(slog.NewTextHandler(&log, nil))
-		g.options.OpenStore = func() (checkpoint.Store, error) { return store, nil }
+		g.output.Store = func() (checkpoint.Store, error) { return store, nil }
 		g.start()
 		store.hang.Store(true)
 		g.source.foreign(t, 11, true)
@@ -59,7 +59,7 @@ func TestAStopDoesNotWaitForAPeriodicSaveToASilentStore(t *testing.T) {
 	g := newRig(t)
 	g.options.SaveInterval, g.options.DrainTimeout = 10*time.Millisecond, 100*time.Millisecond
 	waiting := make(chan struct{}, 1)
-	g.options.OpenStore = func() (checkpoint.Store, error) { return silentStore{handle{g.place}, waiting}, nil }
+	g.output.Store = func() (checkpoint.Store, error) { return silentStore{handle{g.place}, waiting}, nil }
 	r, err := relay.New(g.options)
 	if err != nil {
 		t.Fatal(err)

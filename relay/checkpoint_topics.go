@@ -15,8 +15,6 @@ import (
 //
 // To detect this across restarts too, the checkpoint stores the ids of the written topics and a sample of their
 // offsets. This file copies both from the publisher to each checkpoint, and back at the start of a session.
-// Options.TopicIDs (for the ids) and Options.Wiring.Topics (for the offsets) are two interfaces to the same state of
-// the publisher.
 
 // surveyWaitTimeout is the longest time that recordAuditLoss waits for a topic survey.
 const surveyWaitTimeout = 5 * time.Second
@@ -33,12 +31,8 @@ type topicIDsAndOffsets struct{ ids, offsets string }
 func (s *saver) currentTopicState() (w topicIDsAndOffsets) {
 	// Read the ids first. If a topic is re-created between the two reads, the opposite order would store the new topic's
 	// id with the old topic's offsets.
-	if s.opts.TopicIDs != nil {
-		w.ids = s.opts.TopicIDs.State()
-	}
-	if s.opts.Wiring.Topics != nil {
-		w.offsets = s.opts.Wiring.Topics.Offsets()
-	}
+	w.ids = s.opts.Target.Cluster.State()
+	w.offsets = s.opts.Target.Cluster.Offsets()
 	return w
 }
 
@@ -53,14 +47,8 @@ func (h *history) storedTopicState() topicIDsAndOffsets {
 
 // loadTopicState gives the publisher the ids and offsets of c, the checkpoint from which a new session starts.
 func (r *Relay) loadTopicState(c *checkpoint.Checkpoint) {
-	if r.opts.TopicIDs != nil {
-		r.opts.TopicIDs.Load(c.TopicIDs)
-	}
-
-	topics := r.opts.Wiring.Topics
-	if topics == nil {
-		return
-	}
+	topics := r.opts.Target.Cluster
+	topics.Load(c.TopicIDs)
 
 	// The publisher's offsets stay in memory between sessions. If another instance has been active since, that instance
 	// may already have reported a truncation, which these outdated offsets would reveal a second time. c.Instance is the
@@ -84,10 +72,10 @@ func (r *Relay) loadTopicState(c *checkpoint.Checkpoint) {
 // waits for a topic survey, which records a re-created topic as a loss of its own. The operator then sees the cause
 // before the missing rows.
 func (s *session) recordAuditLoss(l loss.Loss) {
-	if topics := s.opts.Wiring.Topics; topics != nil && l.Reason == loss.Audit {
+	if l.Reason == loss.Audit {
 		ctx, cancel := context.WithTimeout(s.ended, surveyWaitTimeout)
 		defer cancel()
-		topics.AwaitSurvey(ctx)
+		s.opts.Target.Cluster.AwaitSurvey(ctx)
 	}
 	s.recordLoss(l) // adds l to the relay's list of possible losses
 }

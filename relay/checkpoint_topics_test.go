@@ -6,7 +6,6 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/kafka/conn"
 	"outbox-relay/internal/problem/loss"
-	"outbox-relay/internal/wiring"
 )
 
 func TestASessionDropsOffsetsThatWouldRepeatALoss(t *testing.T) {
@@ -29,7 +28,7 @@ func TestASessionDropsOffsetsThatWouldRepeatALoss(t *testing.T) {
 		topics.Reached(key, 7)
 		cluster.KeepEnds("orders", conn.Ends{Offsets: []int64{8}})
 
-		r := &Relay{opts: Options{Instance: "this", TopicIDs: topics, Wiring: wiring.Relay{Topics: topics}}}
+		r := &Relay{opts: Options{Instance: "this", Target: Target{Cluster: clusterOf{topics}}}}
 		r.history = &history{losses: lossState{open: c.unsaved}}
 		r.loadTopicState(&checkpoint.Checkpoint{
 			Instance: c.savedBy, Losses: c.stored, TopicIDs: topics.State(), TopicOffsets: topics.Offsets(),

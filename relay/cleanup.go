@@ -70,7 +70,7 @@ func (s *session) attachMarking(o *afterpublish.Options, c *checkpoint.Checkpoin
 	if o.OpenReader == nil { // a poller marks its rows itself
 		return nil
 	}
-	if i := s.opts.Isolation; i != nil {
+	if i := s.opts.Target.Isolation; i != nil {
 		o.Evident = func(skips []checkpoint.TopicSkip) afterpublish.FailureClassifier {
 			return s.stalls.newFailureClassifier(skips, o.Renames)
 		}

@@ -25,7 +25,6 @@ import (
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/sink"
 	"outbox-relay/internal/table/outbox"
-	"outbox-relay/internal/wiring"
 	"outbox-relay/router"
 )
 
@@ -97,6 +96,8 @@ func newIdleSession(t *testing.T) *idleSession {
 	r.opts = Options{
 		Router: routes, Logger: r.log, MaxInFlight: 10, Lease: &steadyLease{state: lease.State{Held: true, Term: 1}},
 	}
+	r.opts.Source = purgedSource{}
+	r.opts.Target.complete()
 	r.halts = haltState{opts: &r.opts, relay: r, requested: make(chan struct{})}
 	r.metrics = newMetrics(r, prometheus.NewRegistry())
 	if r.session, err = newSession(r, forgetfulStore{}, &checkpoint.Checkpoint{GTIDSet: readThrough(10)}, 1); err != nil {
@@ -158,7 +159,7 @@ func (s *idleSession) spool(t *testing.T, commitMicros int64) *emptyStalledSink 
 func (s *idleSession) spoolWith(t *testing.T, enqueue func(*router.Record) error) *emptyStalledSink {
 	t.Helper()
 	const room = 64 << 20
-	s.opts.Isolation = &Isolation{
+	s.opts.Target.Isolation = &Isolation{
 		Spool: room, Dir: t.TempDir(), Disk: room, Memory: room, Window: room,
 	}
 	stalled := s.stallOrders()
@@ -286,7 +287,7 @@ func TestTheMarkerLearnsOfPurgedAndLostTransactions(t *testing.T) {
 
 // retiringTopics is a cleanup whose rows wait for a fixed time, and the list of the topics that are watched for it.
 type retiringTopics struct {
-	wiring.Topics
+	Topics
 	cleanupPart
 	lag       time.Duration
 	forgotten atomic.Int32
@@ -302,7 +303,7 @@ func TestAnEarlierTopicIsWatchedWhileItsRowsWait(t *testing.T) {
 			return router.Options{Rules: []router.Rule{{Table: "app.o", Topic: topic}}}
 		}
 		s, topics := newIdleSession(t), &retiringTopics{lag: 10 * time.Second}
-		s.opts.Wiring.Topics, s.cleanups = topics, []cleanupPart{topics, &retiringTopics{}}
+		s.opts.Target.Cluster, s.cleanups = clusterOf{topics}, []cleanupPart{topics, &retiringTopics{}}
 		go s.retireTopics(t.Context(), []cleanup.RulePeriod{{Routes: to("new")}, {Routes: to("old"), Until: time.Now()}})
 
 		for want, wait := range []time.Duration{10 * time.Second, retirePoll} {
@@ -332,7 +333,7 @@ func TestAFailureIsListedUnlessTheRulesFindItAgain(t *testing.T) {
 
 func TestTheRulesFindAnUnlistedFailureAgain(t *testing.T) {
 	s := newIdleSession(t)
-	s.opts.Isolation = &Isolation{Router: s.opts.Router}
+	s.opts.Target.Isolation = &Isolation{Router: s.opts.Router}
 	skips := []checkpoint.TopicSkip{{Topic: "orders", Through: readThrough(11)}}
 	classify := s.stalls.newFailureClassifier(skips, sessionRenames{s.session})
 

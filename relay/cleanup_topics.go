@@ -28,7 +28,7 @@ type cleanupPart interface {
 // retireTopics removes a topic from the list of written topics once the rules have not named it since the oldest row
 // that the cleanup may still delete. It runs until ctx ends.
 func (s *session) retireTopics(ctx context.Context, eras []cleanup.RulePeriod) {
-	retirement, topics := cleanup.NewRetiredTopicFinder(eras), s.opts.Wiring.Topics
+	retirement, topics := cleanup.NewRetiredTopicFinder(eras), s.opts.Target.Cluster
 
 	for rest := retirePoll; backoff.Sleep(ctx, rest) == nil; {
 		oldest := time.Now()

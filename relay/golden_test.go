@@ -25,7 +25,9 @@ import (
 	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/internal/table/trouble"
 	"outbox-relay/internal/testkit/golden"
+	"outbox-relay/internal/testkit/scripted"
 	"outbox-relay/relay"
+	"outbox-relay/relay/standby"
 	"outbox-relay/router"
 )
 
@@ -133,18 +135,19 @@ func outageSamples(s *golden.Section) {
 	s.Sample("Paused", func(tr *golden.Trouble) { tr.Do = pause })
 	s.Sample("Paused for most of the binlog retention", func(tr *golden.Trouble) {
 		tr.Do, tr.Lasts = pause, 40*time.Minute
-		tr.Options.Distance = func(context.Context, mysqlconn.Login, binlog.Place) (binlog.Kept, error) {
+		tr.MySQL.Kept = func(context.Context, mysqlconn.Login, binlog.Place) (binlog.Kept, error) {
 			return binlog.Kept{Retention: time.Hour}, nil
 		}
 	})
 
 	s.Sample("A standby has no rule for a table", func(tr *golden.Trouble) {
 		tr.Lease = lease.State{Other: true}
-		tr.Options.PeekTables = func(context.Context) ([]string, error) { return []string{"shop.invoices"}, nil }
+		tr.Options.Standby.Store = scripted.StandbyStore{StoredTables: []string{"shop.invoices"}}
 	})
 	s.Sample("A standby has no checkpoint", func(tr *golden.Trouble) {
-		tr.Lease, tr.Options.SharedStore = lease.State{Other: true}, false
-		tr.Options.PeekCheckpoint = func(context.Context) error { return checkpoint.ErrNotFound }
+		tr.Lease, tr.Options.Standby.SharedStore = lease.State{Other: true}, false
+		tr.Options.Standby.WithoutCheckpoint = standby.Skips
+		tr.Options.Standby.Store = scripted.StandbyStore{Load: func(context.Context) error { return checkpoint.ErrNotFound }}
 	})
 }
 
@@ -214,5 +217,5 @@ func warningSamples(s *golden.Section) {
 	s.Wording("internal/app", "tooManyTables")
 	s.Wording("internal/app", "awaitedRenames")
 
-	s.Sample("A dry run", func(tr *golden.Trouble) { tr.Options.SinkType = "stdout" })
+	s.Sample("A dry run", func(tr *golden.Trouble) { tr.Options.Target.Type = "stdout" })
 }

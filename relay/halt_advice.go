@@ -100,7 +100,7 @@ func (o *Options) remedyFor(h *HaltError) problem.Steps {
 	steps := slices.Clip(h.cause().Steps)
 	source, ok := errors.AsType[*binlog.SourceError](h.Source)
 	switch {
-	case !ok, o.SinkType == "stdout", steps.Has(problem.Find):
+	case !ok, o.Target.onlyPrints(), steps.Has(problem.Find):
 	case h.unread() != nil && h.command != "" && !slices.Contains(fixableReasons, source.Reason):
 		steps = append(steps, problem.Run(problem.Publish, "after a skip"+repair, h.unread().VerifyCommand()+fromTables))
 	case h.command == "" && !h.atStart && slices.Contains(unloggedReasons, source.Reason):
@@ -121,25 +121,21 @@ var (
 
 // missingTopic returns the topic that a dead letter of the row would wait for, or "". It may block for the network.
 func (o *Options) missingTopic(ctx context.Context, p *poison.Poison) string {
-	if p == nil || o.MissingPoisonTopic == nil {
+	if p == nil {
 		return ""
 	}
 	ctx, cancel := context.WithTimeout(ctx, topicTimeout)
 	defer cancel()
-	return o.MissingPoisonTopic(ctx, p.Rule())
+	return o.Target.DeadLetterTopics.MissingTopic(ctx, p.Rule())
 }
 
 // checkDeadLetter returns an error if the dead-letter topic cannot take the row, which would stall the relay. If the
 // relay could write the dead letter but not read it, warning has a text to append to the result of the skip. It may
 // block for the network.
 func (o *Options) checkDeadLetter(ctx context.Context, p *poison.Poison) (warning string, _ error) {
-	var grants problem.Steps
-	var unwritable bool
-	if o.Wiring.DeadLetterACLs != nil {
-		asking, cancel := context.WithTimeout(ctx, topicTimeout)
-		defer cancel()
-		grants, unwritable = o.Wiring.DeadLetterACLs(asking, p.Rule())
-	}
+	asking, cancel := context.WithTimeout(ctx, topicTimeout)
+	defer cancel()
+	grants, unwritable := o.Target.DeadLetterTopics.MissingACLs(asking, p.Rule())
 	if unwritable {
 		return "", problem.Wrap(errors.New("nothing was skipped: the relay may not write to poison.topic"), grants...)
 	}

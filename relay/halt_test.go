@@ -34,7 +34,7 @@ func (g *rig) wantCause(want status.Cause, parts ...string) {
 // startsAtLatest makes each first position ten transactions later than the one before.
 func (g *rig) startsAtLatest() {
 	executed := 0
-	g.options.FirstPosition = func(context.Context) (*gtid.Set, error) {
+	g.mysql.FirstPosition = func(context.Context) (*gtid.Set, error) {
 		executed += 10
 		return gtid.ParseSet(fmt.Sprintf("%s:1-%d", uuid, executed))
 	}
@@ -82,8 +82,8 @@ func TestAHaltCausedByTheServerClearsWithItsCause(t *testing.T) {
 
 func TestAHaltBeforeTheFirstPositionClearsWithItsCause(t *testing.T) {
 	scenario(t, func(t *testing.T, g *rig) {
-		first, fixed := g.options.FirstPosition, time.Now().Add(time.Minute)
-		g.options.FirstPosition = func(ctx context.Context) (*gtid.Set, error) {
+		first, fixed := g.mysql.FirstPosition, time.Now().Add(time.Minute)
+		g.mysql.FirstPosition = func(ctx context.Context) (*gtid.Set, error) {
 			if time.Now().Before(fixed) {
 				return nil, errBinlogOff
 			}

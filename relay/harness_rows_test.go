@@ -54,11 +54,11 @@ var (
 func withRows(g *rig, exactlyOnce bool, payloads ...string) (*table, *broker) {
 	t, b := &table{payloads: payloads, release: make(chan struct{})}, &broker{place: g.place}
 	g.options.StartSnapshot = true
-	g.options.PoisonPolicy = func(int) poison.Policy { return poison.Policy{Topic: "dead"} }
-	g.options.OpenRows = func(from *checkpoint.Snapshot, position *gtid.Set, _ func()) (relay.RowSource, error) {
+	g.options.Poison.Default = poison.Policy{Topic: "dead"}
+	g.mysql.OpenRows = func(from *checkpoint.Snapshot, position *gtid.Set, _ func()) (relay.RowSource, error) {
 		return &tableReader{table: t, position: position, base: from}, nil
 	}
-	g.options.OpenSink = func(h sink.Hooks, _ prometheus.Registerer) (sink.Sink, error) {
+	g.output.Sink = func(h sink.Hooks, _ prometheus.Registerer) (sink.Sink, error) {
 		p := &producer{hooks: h, broker: b, transactional: exactlyOnce}
 		if exactlyOnce {
 			return transactionalProducer{p}, nil

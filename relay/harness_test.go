@@ -19,6 +19,7 @@ import (
 	"outbox-relay/internal/poison"
 	"outbox-relay/internal/sink"
 	"outbox-relay/internal/status"
+	"outbox-relay/internal/testkit/scripted"
 	"outbox-relay/relay"
 	"outbox-relay/router"
 )
@@ -31,6 +32,8 @@ const interval = time.Second
 type rig struct {
 	t       *testing.T
 	options relay.Options
+	mysql   *scripted.Source // options.Source
+	output  *scripted.Output // options.Target.Output
 	lease   *scriptedLease
 	place   *place
 	source  *source
@@ -48,19 +51,24 @@ func newRig(t *testing.T) *rig {
 	if err != nil {
 		t.Fatal(err)
 	}
-	g.options = relay.Options{
-		Name: "orders", Instance: "one", Tables: []string{"app.outbox_events"}, Router: routes,
-		OpenStore: g.place.open, Lease: g.lease,
+	g.mysql = &scripted.Source{
 		FirstPosition: func(context.Context) (*gtid.Set, error) { return set(t, uuid+":1-10"), nil },
 		OpenSource: func(start *gtid.Set, hooks binlog.Hooks, _ prometheus.Registerer) (binlog.TransactionReader, error) {
 			g.opened = append(g.opened, start.String())
 			g.source.allowed = hooks.Allowed
 			return g.source, nil
 		},
-		OpenSink: func(h sink.Hooks, _ prometheus.Registerer) (sink.Sink, error) {
+	}
+	g.output = &scripted.Output{
+		Store: g.place.open,
+		Sink: func(h sink.Hooks, _ prometheus.Registerer) (sink.Sink, error) {
 			g.sink.hooks = h
 			return g.sink, nil
 		},
+	}
+	g.options = relay.Options{
+		Name: "orders", Instance: "one", Tables: []string{"app.outbox_events"}, Router: routes,
+		Source: g.mysql, Target: relay.Target{Output: g.output}, Lease: g.lease,
 		SaveInterval: interval, Heartbeat: 5 * time.Second, DrainTimeout: 4 * time.Second, MaxInFlight: 100,
 	}
 	return g

@@ -51,7 +51,7 @@ func (s *session) openBinlog() error {
 	detector.OnEarlyDelete = s.saver.problems.RecordEarlyDelete
 
 	start := s.tracker.Position()
-	source, err := s.opts.OpenSource(start.Set, s.stalls.shareSpool(binlog.Hooks{
+	source, err := s.opts.binlog().OpenBinlog(start.Set, s.stalls.shareSpool(binlog.Hooks{
 		Columns: s.saver.columns, Servers: s.saver.servers, Place: s.saved.place(), Gap: s.gap,
 		BeforeWait: s.sink.Flush, Allowed: s.allowed, Lost: s.recordLoss,
 		Retired:       append(s.straysForSource(), s.saver.retired.forSource()...),

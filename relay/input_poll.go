@@ -29,12 +29,12 @@ type pollInput struct {
 }
 
 // openPolling creates the input of poll mode.
-func (s *session) openPolling() error {
+func (s *session) openPolling(source PollSource) error {
 	hooks := poll.Hooks{Allowed: s.allowed, Failed: s.forgetSkip}
 	if s.saver.rules != nil {
 		hooks.Strays = polledStrays{s}
 	}
-	poller, err := s.opts.OpenPoller(hooks, s.reg)
+	poller, err := source.OpenPoller(hooks, s.reg)
 	if err != nil {
 		return err
 	}

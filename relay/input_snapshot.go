@@ -48,14 +48,7 @@ func (s *session) openSnapshot(start checkpoint.Position, successor *binlogInput
 		in.positionTime = time.UnixMicro(micros)
 	}
 
-	if s.opts.OpenRows != nil {
-		in.RowSource, err = s.opts.OpenRows(start.Snapshot, start.Set, s.sink.Flush)
-	} else {
-		source := &snapshotSource{}
-		source.reader, err = s.opts.OpenSnapshot(start.Snapshot, start.Set, s.sink.Flush)
-		in.RowSource = source
-	}
-
+	in.RowSource, err = s.opts.binlog().OpenSnapshot(start.Snapshot, start.Set, s.sink.Flush)
 	if err == nil {
 		s.snapshot = in
 		s.progress.inSnapshot.Store(true)
@@ -167,7 +160,9 @@ func (in *snapshotInput) publishRows(ctx context.Context, batch RowBatch) error 
 	}
 }
 
-// snapshotSource adapts a snapshot.Reader to RowSource.
+// SnapshotRows adapts a snapshot.Reader to RowSource.
+func SnapshotRows(reader *snapshot.Reader) RowSource { return &snapshotSource{reader: reader} }
+
 type snapshotSource struct {
 	reader *snapshot.Reader
 	batch  snapshotBatch

@@ -27,8 +27,8 @@ func TestSkippingADivergenceDuringASnapshotIsAPossibleLoss(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g, lost := newRig(t), set(t, uuid+":9-10")
 		_, b := withRows(g, false, "a")
-		open := g.options.OpenRows
-		g.options.OpenRows = func(from *checkpoint.Snapshot, position *gtid.Set, wait func()) (relay.RowSource, error) {
+		open := g.mysql.OpenRows
+		g.mysql.OpenRows = func(from *checkpoint.Snapshot, position *gtid.Set, wait func()) (relay.RowSource, error) {
 			rows, err := open(from, position, wait)
 			if position.ContainsSet(lost) {
 				rows = divergedRows{rows, lost}

@@ -38,7 +38,7 @@ func (r *Relay) describeExpiredLease(st *status.Status) {
 	}
 	_, ended := lease.Lapse()
 	// With a checkpoint file, the standby waits for this process to exit.
-	replaceable := r.opts.SharedStore && !r.opts.NoStandby
+	replaceable := r.opts.Standby.SharedStore && !r.opts.NoStandby
 	if replaceable {
 		st.LeaseExpiredAt = ended.UTC()
 	}

@@ -28,7 +28,7 @@ func TestAnInstanceWithoutItsLeaseSaysThatAStandbyMayHaveTakenOver(t *testing.T)
 		t.Run(name, func(t *testing.T) {
 			scenario(t, func(t *testing.T, g *rig) {
 				renewed := time.Now()
-				g.options.Lease, g.options.SharedStore = lapsed{g.lease, renewed}, shared
+				g.options.Lease, g.options.Standby.SharedStore = lapsed{g.lease, renewed}, shared
 				g.start()
 				if st := g.relay.Status(); !st.LeaseExpiredAt.IsZero() {
 					t.Errorf("a lease that is held has expired at %v", st.LeaseExpiredAt)
@@ -81,7 +81,7 @@ func TestACheckpointInKafkaGetsNoAdviceAboutBackups(t *testing.T) {
 	for inKafka, want := range map[bool]string{true: "transaction coordinator", false: "backup"} {
 		t.Run(want, func(t *testing.T) {
 			scenario(t, func(t *testing.T, g *rig) {
-				g.options.Wiring.StoreInKafka = inKafka
+				g.options.Target.StoreInKafka = inKafka
 				g.start()
 				g.place.mu.Lock()
 				g.place.fail = errors.New("timeout")

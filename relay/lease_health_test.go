@@ -21,7 +21,8 @@ import (
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/sink"
 	"outbox-relay/internal/status"
-	"outbox-relay/internal/wiring"
+	"outbox-relay/internal/testkit/scripted"
+	"outbox-relay/relay/standby"
 )
 
 // peers is a lease that also scripts the standbys' offers and the probe.
@@ -35,16 +36,16 @@ type peers struct {
 func withPeers(g *rig) *peers {
 	p := &peers{scriptedLease: g.lease}
 	g.options.Lease = p
-	g.options.Probe = func(context.Context) error {
+	g.options.Standby.Checker = scripted.Probe(func(context.Context) error {
 		switch {
 		case p.broken.Load():
 			return errors.New("TLS handshake failed")
 		case p.oneBrokerLost.Load():
 			time.Sleep(time.Duration(p.probeTakes.Load()))
-			return wiring.SomeBrokersError{Err: errors.New("k2 is unreachable")}
+			return standby.SomeBrokersError{Err: errors.New("k2 is unreachable")}
 		}
 		return nil
-	}
+	})
 	return p
 }
 
@@ -61,7 +62,7 @@ func TestAStandbyOffersToTakeOverOnlyIfItCanPublishFromTheSameCheckpoint(t *test
 		t.Run(store, func(t *testing.T) {
 			scenario(t, func(t *testing.T, g *rig) {
 				p := withPeers(g)
-				g.options.SharedStore, g.place.held, g.lease.give = store == "shared", store == "same file", false
+				g.options.Standby.SharedStore, g.place.held, g.lease.give = store == "shared", store == "same file", false
 				g.lease.loseToOther()
 				g.start()
 				g.wantCause("")
@@ -113,9 +114,9 @@ func TestADenialMovesTheLeaseOnlyAfterTheStandbyHasTestedForIt(t *testing.T) {
 		t.Run(fmt.Sprint("the standby is denied too: ", standbyIsDenied), func(t *testing.T) {
 			scenario(t, func(t *testing.T, g *rig) {
 				p := withPeers(g)
-				g.options.Probe = func(context.Context) error {
-					return wiring.DeniedError{Err: errors.New("not writable"), TestedEvery: testedEvery}
-				}
+				g.options.Standby.Checker = scripted.Probe(func(context.Context) error {
+					return standby.DeniedError{Err: errors.New("not writable"), TestedEvery: testedEvery}
+				})
 				p.offered.Store(true)
 				g.sink.stats.Stalled = stalled("stalled")
 				g.start()
@@ -139,7 +140,7 @@ func TestAStandbyThatLosesOneBrokerWithdrawsItsOfferAndStaysReadyForAnElection(t
 			scenario(t, func(t *testing.T, g *rig) {
 				p := withPeers(g)
 				p.oneBrokerLost.Store(neverReached)
-				g.options.SharedStore, g.lease.give = true, false
+				g.options.Standby.SharedStore, g.lease.give = true, false
 				g.lease.loseToOther()
 				g.start()
 
@@ -184,7 +185,7 @@ func TestAStandbysProblemKeepsItsTimeAndLastsWhileItRequestsTheLease(t *testing.
 func TestAPausedStandbyDoesNotOfferToTakeOver(t *testing.T) {
 	scenario(t, func(t *testing.T, g *rig) {
 		p := withPeers(g)
-		g.options.SharedStore, g.lease.give = true, false
+		g.options.Standby.SharedStore, g.lease.give = true, false
 		g.lease.loseToOther()
 		g.start()
 		if _, err := g.relay.Pause(t.Context()); err != nil {
@@ -254,12 +255,12 @@ func TestARelayWithTheOnlyCopyOfRowsDoesNotYieldAndSaysSoAtAStop(t *testing.T) {
 	for purged, onlyCopy := range map[string]bool{":1-10": false, ":1-11": true} {
 		t.Run(purged, func(t *testing.T) {
 			scenario(t, func(t *testing.T, g *rig) {
-				p, l, open, log := withPeers(g), transactional(g), g.options.OpenSink, new(bytes.Buffer)
-				g.options.OpenSink = func(h sink.Hooks, r prometheus.Registerer) (sink.Sink, error) {
+				p, l, open, log := withPeers(g), transactional(g), g.output.Sink, new(bytes.Buffer)
+				g.output.Sink = func(h sink.Hooks, r prometheus.Registerer) (sink.Sink, error) {
 					_, err := open(h, r)
 					return stalledLedger{ledger: l}, err
 				}
-				g.options.Purged = func(context.Context, mysqlconn.Login, *gtid.Set) (*gtid.Set, error) {
+				g.mysql.Gone = func(context.Context, mysqlconn.Login, *gtid.Set) (*gtid.Set, error) {
 					return set(t, uuid+purged), nil
 				}
 				g.options.Logger, g.source.at = slog.New(slog.NewTextHandler(log, nil)), "db1:3306"

@@ -7,6 +7,8 @@ import (
 
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/status"
+	"outbox-relay/internal/testkit/scripted"
+	"outbox-relay/relay/standby"
 )
 
 func TestATakeoverIsAFirstStartOnlyIfTheLeaderCannotHaveSaved(t *testing.T) {
@@ -24,8 +26,9 @@ func TestATakeoverIsAFirstStartOnlyIfTheLeaderCannotHaveSaved(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			scenario(t, func(_ *testing.T, g *rig) {
-				g.options.SharedStore, g.options.ExitOnHalt, g.lease.give = c.shared, true, false
-				g.options.PeekCheckpoint = func(context.Context) error { return c.peek }
+				g.options.Standby.SharedStore, g.options.ExitOnHalt, g.lease.give = c.shared, true, false
+				g.options.Standby.WithoutCheckpoint = standby.Skips
+				g.options.Standby.Store = scripted.StandbyStore{Load: func(context.Context) error { return c.peek }}
 				g.lease.loseToOther()
 				g.start()
 				after(c.wait)

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/testkit/scripted"
+	"outbox-relay/relay/standby"
 )
 
 func TestAStandbyWarnsOfAnEmptySharedStoreAndStillTakesOver(t *testing.T) {
@@ -23,13 +25,14 @@ func TestAStandbyWarnsOfAnEmptySharedStoreAndStillTakesOver(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			scenario(t, func(t *testing.T, g *rig) {
 				began := time.Now()
-				g.options.SharedStore, g.lease.give = true, false
-				g.options.Wiring.PeekStore = func(context.Context) error {
+				g.options.Standby.SharedStore, g.lease.give = true, false
+				g.options.Standby.WithoutCheckpoint = standby.Repeats
+				g.options.Standby.Store = scripted.StandbyStore{Load: func(context.Context) error {
 					if time.Since(began) > c.savedAt {
 						return nil
 					}
 					return c.peek
-				}
+				}}
 				g.lease.loseToOther()
 				g.start()
 

@@ -47,9 +47,7 @@ type poisonHandler struct {
 // policy returns the policy for a poison row. That is the policy of the given rule, unless the operator has skipped the
 // row or its topic. byOperator is true in that case.
 func (h *poisonHandler) policy(bad *poison.Poison, rule int32) (policy poison.Policy, byOperator bool) {
-	if h.opts.PoisonPolicy != nil {
-		policy = h.opts.PoisonPolicy(int(rule))
-	}
+	policy = h.opts.Poison.Of(int(rule))
 
 	// The skip of a topic is not in h.skips. It arrives in the row's error, and is treated like a skip of this row.
 	skip := h.skips.find(bad.Position, bad.Table, bad.ID)
@@ -121,9 +119,7 @@ func (h *poisonHandler) apply(bad *poison.Poison, rec *router.Record) (instead *
 	}
 
 	h.metrics.deadLetters.WithLabelValues(bad.Reason).Inc()
-	if h.opts.DeadLetters != nil {
-		h.opts.DeadLetters.Added(policy.Topic)
-	}
+	h.opts.Target.DeadLetters.Added(policy.Topic)
 	if bad.Reason != poison.ReasonParked {
 		h.opts.Logger.Warn("poison record becomes a dead letter", append(attrs, "dead_letter_topic", policy.Topic)...)
 	}

@@ -41,7 +41,7 @@ func TestWhatAPermitDoesWithARow(t *testing.T) {
 			log: slog.New(slog.DiscardHandler), activity: new(activity),
 			held: hold.NewLedger(checkpoint.NewTracker(new(gtid.Set)), "", &checkpoint.Stalled{Through: published}),
 			poison: &poisonHandler{
-				opts:      &Options{PoisonPolicy: func(int) poison.Policy { return poison.Policy{Action: c.policy} }},
+				opts:      &Options{Poison: poison.Policies{Default: poison.Policy{Action: c.policy}}},
 				skips:     newRowSkips([]checkpoint.Skip{{Position: c.skip}}),
 				onFailed:  func(_, _, _ string) { told += "the marker, " },
 				onSkipped: func(string) { told += "the audit" },

@@ -60,15 +60,17 @@ func (c *problemCollector) withoutUnsafeSteps(p problem.Problem) problem.Problem
 	return p
 }
 
-// addWithFlagsSet adds a problem whose commands already include the relay's flags.
-func (c *problemCollector) addWithFlagsSet(p problem.Problem) {
-	c.problems = append(c.problems, c.withoutUnsafeSteps(p))
+// addWithFlagsSet adds problems whose commands already include the relay's flags.
+func (c *problemCollector) addWithFlagsSet(problems ...problem.Problem) {
+	for _, p := range problems {
+		c.problems = append(c.problems, c.withoutUnsafeSteps(p))
+	}
 }
 
 // add adds problems, after it has added the relay's flags to their commands.
 func (c *problemCollector) add(problems ...problem.Problem) {
 	for _, p := range problems {
-		if p.Code == problem.CheckpointFailing && len(p.Steps) == 0 && c.opts.Wiring.StoreInKafka {
+		if p.Code == problem.CheckpointFailing && len(p.Steps) == 0 && c.opts.Target.StoreInKafka {
 			// The code's default step is about backups that lock a MySQL table.
 			p.Steps = problem.Hint("check that the brokers are running, and the network path and any firewalls between " +
 				"this host and Kafka; the checkpoint needs the leader of its topic and the transaction coordinator")
@@ -105,28 +107,11 @@ var stdoutOnlyProblem = problem.New(problem.StdoutOnly,
 
 // finish adds the remaining problems, and sets st.Problems. The rest of st must be complete.
 func (c *problemCollector) finish(st *status.Status) {
-	if c.opts.SinkType == "stdout" {
+	if c.opts.Target.onlyPrints() {
 		c.add(stdoutOnlyProblem)
 	}
 
-	// Check this before reading the dead letters' problems. If the count finished between the two calls, the opposite
-	// order would present an incomplete list as complete. A standby never lists dead letters.
-	activeOrStarting := st.Role == status.RoleActive || st.Cause == status.CauseStarting
-	if backlog := c.opts.Wiring.DeadLetters; backlog != nil && activeOrStarting {
-		c.measurements.note(backlog.Measurement(), problem.DeadLetters)
-	}
-	if c.opts.DeadLetters != nil && st.Role == status.RoleActive {
-		c.add(c.opts.DeadLetters.Problems()...)
-	}
-	if c.opts.PendingRows != nil && st.Role == status.RoleActive {
-		// Until the relay has caught up, it is normal that rows are pending.
-		caughtUp := st.Ready && st.Snapshot == nil && st.LagSeconds < time.Minute.Seconds()
-		if measurement := c.opts.Wiring.PendingRowsMeasurement; measurement != nil { // first, as for the dead letters
-			c.measurements.note(measurement(caughtUp), problem.RowsPending)
-		}
-		c.add(c.opts.PendingRows.Problems(caughtUp)...)
-	}
-
+	c.addFindings(st)
 	if st.Stall != nil {
 		c.addWaitingRows(st)
 	}

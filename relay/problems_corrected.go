@@ -58,7 +58,7 @@ func haltsAtLargeRowOf(st *status.Status, table string) bool {
 // The check needs no row ids, so it works even if there are more rows than a row list can store.
 func (o *Options) topicRowsAlreadyListed(topic, table string, c *checkpoint.Checkpoint, st *status.Status) bool {
 	// Ask the publisher, because c.TopicIDs learns of a topic's first record or its retirement only with the next save.
-	if topics := o.Wiring.Topics; topics == nil || !topics.Unwritten(topic) {
+	if !o.Target.Cluster.Unwritten(topic) {
 		return false
 	}
 
@@ -70,7 +70,7 @@ func (o *Options) topicRowsAlreadyListed(topic, table string, c *checkpoint.Chec
 	if n := c.Skipped.Of(table); n != nil && slices.Contains(n.Reasons, poison.ReasonTopicSkipped) {
 		return true
 	}
-	return o.Wiring.DeadLetters != nil && slices.Contains(o.Wiring.DeadLetters.Reasons(), poison.ReasonTopicSkipped)
+	return slices.Contains(o.Target.DeadLetters.Reasons(), poison.ReasonTopicSkipped)
 }
 
 // rowAlreadyListed reports whether the row with that id, from the row list n, is the halted row, is listed as skipped,
@@ -92,7 +92,7 @@ func (o *Options) rowAlreadyListed(n *rowlist.TableRows, id string, c *checkpoin
 	// MayWait reports whether a row may have a pending dead letter. It is true for every id, even "", if the ids of some
 	// pending dead letters are unknown. Its answer for a real id then proves nothing. It takes the id's plain value, which
 	// SplitID decodes from the format of the row list.
-	deadLetters := o.Wiring.DeadLetters
-	allNamed := deadLetters != nil && !deadLetters.MayWait(n.Table, "")
+	deadLetters := o.Target.DeadLetters
+	allNamed := !deadLetters.MayWait(n.Table, "")
 	return allNamed && deadLetters.MayWait(n.Table, loss.SplitID(id)[0])
 }

@@ -9,12 +9,11 @@ import (
 	"outbox-relay/internal/poison"
 	"outbox-relay/internal/problem/rowlist"
 	"outbox-relay/internal/status"
-	"outbox-relay/internal/wiring"
 )
 
 // namedLetters are waiting dead letters. Without ids, they are too many to name.
 type namedLetters struct {
-	wiring.DeadLetters
+	DeadLetters
 
 	reason string
 	ids    []string
@@ -37,7 +36,7 @@ func TestOnlyCorrectionsAreLeftToOtherProblems(t *testing.T) {
 		topics  []string
 		status  status.Status
 		skipped rowlist.List
-		letters wiring.DeadLetters
+		letters DeadLetters
 		want    int64
 	}{
 		"no other problem":          {topics: typo, want: 5000},
@@ -56,7 +55,7 @@ func TestOnlyCorrectionsAreLeftToOtherProblems(t *testing.T) {
 	} {
 		topics := new(conn.TopicIDs)
 		topics.Wrote("cluster", "order", "id")
-		o := Options{Wiring: wiring.Relay{Topics: topics, DeadLetters: c.letters}}
+		o := completed(Options{Target: Target{Cluster: clusterOf{topics}, DeadLetters: c.letters}})
 		filled := rowlist.List{{Table: "t", IDs: map[string]int64{"1": 1, "2": 2}, Unlisted: 4998, Topics: c.topics}}
 		last := &checkpoint.Checkpoint{TopicIDs: topics.State(), Skipped: c.skipped, Filled: filled}
 
@@ -89,7 +88,7 @@ func TestACorrectionIsRecognizedBeforeTheWrittenTopicsAreSaved(t *testing.T) {
 		for _, topic := range c.written {
 			written.Wrote("cluster", topic, "id")
 		}
-		o := Options{Wiring: wiring.Relay{Topics: &written}}
+		o := completed(Options{Target: Target{Cluster: clusterOf{&written}}})
 		filled := rowlist.List{{Table: "t", IDs: map[string]int64{"1": 1}, Topics: []string{"order"}}}
 		last := &checkpoint.Checkpoint{TopicIDs: saved.State(), Filled: filled}
 		st := status.Status{Stall: &status.Stall{Topics: []status.StalledTopic{{Topic: "order"}}}}

@@ -21,7 +21,7 @@ import (
 
 // MySQL purges old binlogs whether or not the relay has read them. If it purges the binlog at the checkpoint's
 // position, a restart cannot read the rows after the checkpoint. This file warns before that happens. The "headroom" is
-// the margin that remains. Options.Distance queries it for a binlog file and offset, and returns a binlog.Kept:
+// the margin that remains. Retention.Distance queries it for a binlog file and offset, and returns a binlog.Kept:
 //   - Before: how many bytes of binlog the source keeps before the position, or -1 if only Retention is known.
 //   - Retention: how long the source keeps a closed binlog file, or 0 if it has no such limit or does not show it.
 //   - Oldest: the position is in the oldest of several files, so the next purge removes it.
@@ -84,8 +84,7 @@ func (w *headroomWatch) rememberServer(src binlog.Status) (login mysqlconn.Login
 // because a purge is most dangerous then. A metric is absent while its value is unknown, for example if the account may
 // not list the binlogs.
 func (w *headroomWatch) run(ctx context.Context, reg prometheus.Registerer) {
-	// Distance is the function that queries the source. Without it, the headroom is not monitored.
-	if w.opts.Distance == nil {
+	if w.opts.polls() { // polling needs no binlog
 		return
 	}
 
@@ -169,7 +168,7 @@ func (w *headroomWatch) queryHeadroom(ctx context.Context) (binlog.Kept, error) 
 		return binlog.Kept{}, errHeadroomUnknown
 	}
 
-	kept, err := w.opts.Distance(ctx, login, at)
+	kept, err := w.opts.binlog().Distance(ctx, login, at)
 	if usesTrackerPosition {
 		kept.Before = 0
 	}

@@ -48,7 +48,7 @@ func (k *keeps) asked() int {
 // watched starts a relay whose distance is looked at, with its log.
 func (g *rig) watched() (*keeps, *bytes.Buffer) {
 	k, log := &keeps{}, &bytes.Buffer{}
-	g.options.Distance = k.distance
+	g.mysql.Kept = k.distance
 	g.options.Registerer = prometheus.NewRegistry()
 	g.options.Logger = slog.New(slog.NewTextHandler(log, nil))
 	g.source.at = "db1:3306"

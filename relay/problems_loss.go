@@ -165,7 +165,7 @@ func (r *Relay) logLoss(l loss.Loss) {
 func (r *Relay) describeLosses(st *status.Status, found *problemCollector) {
 	open, _ := r.history.losses.openAndStored()
 	for _, l := range open {
-		p := status.DescribeLoss(l, r.opts.CompleteAdvice)
+		p := status.DescribeLoss(l, r.opts.withFlags)
 		st.PossibleLosses = append(st.PossibleLosses, p)
 		if !slices.ContainsFunc(open, func(cause loss.Loss) bool { return cause.Explains(l) }) {
 			found.addWithFlagsSet(p.ProblemWithEffects(open)) // DescribeLoss has completed the commands
@@ -194,18 +194,18 @@ func (r *Relay) Dismiss(ctx context.Context, id string) (string, error) {
 	if r.hasStoredProblem(id) {
 		return r.dismissStoredProblem(ctx, id)
 	}
-	if c := r.recounterFor(id); c != nil {
-		return r.dismissAfterRecount(ctx, c, id)
+	if w := r.watcherOf(id); w != nil {
+		return r.dismissAfterRecount(ctx, w, id)
 	}
-	if audit := r.unknownRows(); audit != nil {
-		if audit.DismissUnknown(id) {
+	if s := r.currentSession(); s != nil && s.auditor != nil {
+		if s.auditor.DismissUnknown(id) {
 			return "dismissed " + quote.Terminal(id), nil
 		}
 		// The id is not that of the audit's warning. If it is the id of a whole loss, the warning ends for that loss's rows.
 		// This happens before the dismissal is saved.
 		if open, _ := losses.openAndStored(); open.Has(id) {
 			l, _ := open.Select(id)
-			audit.LossDismissed(l)
+			s.auditor.LossDismissed(l)
 		}
 	}
 
@@ -259,7 +259,7 @@ const mirrorLag = time.Hour
 // clusterWatch detects that the relay publishes to another Kafka cluster than the checkpoint was saved for. The rows
 // before the checkpoint may then exist only in the old cluster, so clusterWatch records a possible loss.
 type clusterWatch struct {
-	currentCluster func() string // returns the id of the publisher's cluster, or "" if unknown; may be nil
+	currentCluster func() string // returns the id of the publisher's cluster, or "" if unknown
 	recordLoss     func(loss.Loss)
 	canRewind      bool // false in poll mode, which has no position to rewind
 
@@ -273,8 +273,8 @@ type clusterWatch struct {
 
 func newClusterWatch(r *Relay, c *checkpoint.Checkpoint) *clusterWatch {
 	w := &clusterWatch{
-		currentCluster: r.opts.KafkaCluster, recordLoss: r.recordLoss,
-		canRewind: r.opts.OpenPoller == nil, id: c.KafkaCluster,
+		currentCluster: r.opts.Target.Cluster.ID, recordLoss: r.recordLoss,
+		canRewind: !r.opts.polls(), id: c.KafkaCluster,
 	}
 	w.noteSaved(c)
 	return w
@@ -286,9 +286,6 @@ func newClusterWatch(r *Relay, c *checkpoint.Checkpoint) *clusterWatch {
 func (w *clusterWatch) check() string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.currentCluster == nil {
-		return w.id
-	}
 
 	id := cmp.Or(w.currentCluster(), w.id)
 	if w.id != "" && id != w.id {

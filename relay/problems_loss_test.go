@@ -17,6 +17,7 @@ import (
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/readback/auditing"
 	"outbox-relay/internal/status"
+	"outbox-relay/internal/testkit/scripted"
 )
 
 func (g *rig) wantLosses(want ...loss.Reason) []status.PossibleLoss {
@@ -137,9 +138,9 @@ func TestALossOfBinlogsCoversTheRowsThatTheAuditHadNotReadBack(t *testing.T) {
 		for _, byPolicy := range []bool{false, true} {
 			synctest.Test(t, func(t *testing.T) {
 				g := newRig(t)
-				g.options.NewAuditor = func(json.RawMessage, auditing.Hooks) auditing.Auditor {
+				g.options.Target.Audit = scripted.Audit(func(json.RawMessage, auditing.Hooks) auditing.Auditor {
 					return laggingAuditor{through: audited}
-				}
+				})
 				g.start()
 				after(interval)
 				if l := (loss.Loss{Reason: reason, From: read}); byPolicy {
@@ -163,9 +164,9 @@ func TestALossOfBinlogsCoversTheRowsThatTheAuditHadNotReadBack(t *testing.T) {
 func TestAHaltShowsTheUnauditedRowsAndLeavesTheSourcesErrorAlone(t *testing.T) {
 	scenario(t, func(t *testing.T, g *rig) {
 		audited, read := time.Unix(800, 0), time.Unix(900, 0)
-		g.options.NewAuditor = func(json.RawMessage, auditing.Hooks) auditing.Auditor {
+		g.options.Target.Audit = scripted.Audit(func(json.RawMessage, auditing.Hooks) auditing.Auditor {
 			return laggingAuditor{through: audited}
-		}
+		})
 		g.start()
 		cause := &binlog.SourceError{
 			Reason: binlog.ReasonDiverged, Lost: set(t, uuid+":10"), Unread: &loss.Loss{Reason: loss.BinlogReset, From: read},
@@ -190,7 +191,7 @@ func TestAPurgeDuringItsSnapshotStartsAnotherOnlyForNewerTransactions(t *testing
 	scenario(t, func(t *testing.T, g *rig) {
 		_, b := withRows(g, false, "a")
 		g.options.StartSnapshot, g.options.SnapshotGap = false, true
-		g.options.Latest = func(context.Context) (*gtid.Set, error) { return set(t, uuid+":1-30"), nil }
+		g.mysql.LatestPosition = func(context.Context) (*gtid.Set, error) { return set(t, uuid+":1-30"), nil }
 		g.start()
 		for _, step := range []struct{ purged, stored, published string }{
 			{":11-15", ":1-15", "a"}, {":16-30", ":1-30", "a"}, {":31", ":1-31", "a a"},

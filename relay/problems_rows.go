@@ -153,10 +153,10 @@ func (w *duplicateWatch) observeRow(ctx context.Context, tx *binlog.Transaction,
 	// deleted rows. wentBack is true if this is the table's first row in a later binlog file, as after a restart, and its
 	// id is not above the stored highest id (before). A new file can also be a plain rotation, so ReviewIDs returns a
 	// problem only if a restart explains the id, and otherwise nil.
-	if tx.FromMySQL57() && id > 0 && w.opts.ReviewIDs != nil {
+	if tx.FromMySQL57() && id > 0 && !w.opts.Target.onlyPrints() {
 		row := checkpoint.HighestID{ID: id, File: tx.File, CommitMicros: tx.CommitMicros}
 		if before, wentBack := w.problems.RecordHighestID(table, row); wentBack {
-			w.storeProblem(w.opts.ReviewIDs(ctx, table, before, row))
+			w.storeProblem(w.opts.Target.Reviewer.ReviewIDs(ctx, table, before, row))
 		}
 	}
 }
@@ -178,6 +178,8 @@ func integerID(text []byte) (id uint64) {
 	return id
 }
 
+var raiseIDsByHand = problem.Do("if the dump is older than the last event, raise AUTO_INCREMENT above that event's id")
+
 // reportLoadedDump stores a problem for a loaded dump. It stores only one, however many tables and transactions the
 // dump has. highest is the table's highest id before this row, or 0 if that is unknown.
 func (w *duplicateWatch) reportLoadedDump(table string, tx *binlog.Transaction, highest uint64) {
@@ -190,9 +192,9 @@ func (w *duplicateWatch) reportLoadedDump(table string, tx *binlog.Transaction, 
 
 	what := fmt.Sprintf("a dump was loaded into %s at %s; its rows are published like new ones, even if they are marked",
 		table, at.Format(time.RFC3339))
-	raise := problem.Do("if the dump is older than the last event, raise AUTO_INCREMENT above that event's id")
-	if highest > 0 && w.opts.RaiseIDs != nil {
-		raise = w.opts.RaiseIDs(table, highest+1)
+	raise := raiseIDsByHand
+	if highest > 0 {
+		raise = w.opts.Target.Reviewer.RaiseIDs(table, highest+1)
 	}
 	// The code CheckpointLost is used although no checkpoint was lost. It has the same consequence, which is that
 	// consumers get duplicates. The problem's id is derived from the code and the date in UTC, so a dump that is read

@@ -70,12 +70,12 @@ func (c *problemCollector) addOldestRow(p *problem.Problem) {
 func (c *problemCollector) addSimilarTopic(p *problem.Problem) {
 	// Denied means that the topic itself is the cause of the stall, and not a broker.
 	t := c.waitingTopics[p.Topic]
-	if c.opts.Wiring.Topics == nil || !t.Denied || t.Accepted {
+	if !t.Denied || t.Accepted {
 		return
 	}
 
 	// Sorting makes the choice among equally similar names the same in every status.
-	written := slices.Sorted(slices.Values(c.opts.Wiring.Topics.Names()))
+	written := slices.Sorted(slices.Values(c.opts.Target.Cluster.Names()))
 	if slices.Contains(written, p.Topic) { // an earlier session has written to the topic
 		return
 	}

@@ -9,12 +9,11 @@ import (
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/sink"
 	"outbox-relay/internal/status"
-	"outbox-relay/internal/wiring"
 	"outbox-relay/relay/hold"
 )
 
 type writtenNames struct {
-	wiring.Topics
+	Topics
 
 	names []string
 }
@@ -23,8 +22,8 @@ func (w writtenNames) Names() []string { return w.names }
 
 // stallProblemOf returns the listed problem of a stalled topic. written are the topics that the relay has written to.
 func stallProblemOf(topic sink.StalledTopic, written ...string) problem.Problem {
-	o := &Options{CompleteAdvice: problem.Flags{Config: " --config c.yaml"}.Complete}
-	o.Wiring.Topics = writtenNames{names: written}
+	o := completed(Options{Commands: Commands{Flags: problem.Flags{Config: " --config c.yaml"}}})
+	o.Target.Cluster = clusterOf{writtenNames{names: written}}
 	found := &problemCollector{opts: o, waitingTopics: map[string]hold.TopicReport{topic.Name: {StalledTopic: topic}}}
 	p := problem.New(problem.TopicStalled, "it does not exist", problem.Do("create it"))
 	p.Topic = topic.Name

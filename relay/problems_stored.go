@@ -19,15 +19,11 @@ import (
 // stored problems in the status, and dismisses them. Possible losses are stored too, but problems_loss.go handles them.
 
 // checkBehindKafka adds a problem to c, the checkpoint from which a session is about to start, if Kafka already has
-// records from after c. That happens if the checkpoint was lost or the server was restored. Options.Review does the
+// records from after c. That happens if the checkpoint was lost or the server was restored. The Reviewer does the
 // comparison. first is true if the store had no checkpoint.
 func (l *loader) checkBehindKafka(ctx context.Context, c *checkpoint.Checkpoint, first bool) {
 	r := l.relay
-	if r.opts.Review == nil {
-		return
-	}
-
-	if found := r.opts.Review(ctx, c, first); found != nil && stored.AddProblem(c, *found) {
+	if found := r.opts.Target.Reviewer.Review(ctx, c, first); found != nil && stored.AddProblem(c, *found) {
 		r.log.Warn("the checkpoint is behind Kafka; see outbox-relay status",
 			"code", string(found.Code), "detail", found.What)
 	}

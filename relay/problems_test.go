@@ -22,7 +22,7 @@ func TestNoStepRestartsARelayThatHasTheOnlyCopy(t *testing.T) {
 	t.Parallel()
 	for _, onlyCopy := range []error{nil, errWaitingRowsPurged} {
 		st := &status.Status{Stall: &status.Stall{}}
-		found := &problemCollector{opts: &Options{}, purgedRowsErr: onlyCopy}
+		found := &problemCollector{opts: completed(Options{}), purgedRowsErr: onlyCopy}
 		found.add(problem.New(problem.TopicStalled, "topic late does not exist", problem.Do("create it")))
 		found.setStallEffect(spoolProblem(spool.ErrFull).After("all topics will soon wait, because "))
 		found.addWithFlagsSet((&HaltError{Poison: &poison.Poison{Reason: "too_large"}, command: "skip"}).problem(time.Now()))
@@ -41,7 +41,7 @@ func TestNoStepRestartsARelayThatHasTheOnlyCopy(t *testing.T) {
 func TestAFullDiskIsNotBlamedOnAKafkaOutage(t *testing.T) {
 	t.Parallel()
 	for transient, want := range map[bool]int{true: 1, false: 2} {
-		o, st := &Options{SaveInterval: time.Second, Heartbeat: time.Second}, &status.Status{}
+		o, st := completed(Options{SaveInterval: time.Second, Heartbeat: time.Second}), &status.Status{}
 		e := observations{
 			src: binlog.Status{Connected: true}, sink: sink.Stats{LastAnswer: time.Now().Add(-time.Minute)},
 			store: &checkpoint.Error{Err: errors.New("no save"), Passing: transient},
@@ -70,7 +70,7 @@ func TestThreeDeniedTopicsAreOneProblemWithOneCount(t *testing.T) {
 	t.Parallel()
 	for _, acceptedBefore := range []bool{true, false} {
 		st := &status.Status{Stall: &status.Stall{OthersFlow: true, HeadroomSeconds: new(719.9 * 3600)}}
-		found := &problemCollector{opts: &Options{}, waitingTopics: map[string]hold.TopicReport{
+		found := &problemCollector{opts: completed(Options{}), waitingTopics: map[string]hold.TopicReport{
 			"a": {StalledTopic: sink.StalledTopic{OldestRow: sink.Row{Table: "shop.outbox", ID: "7"}}},
 		}}
 		for i, topic := range []string{"a", "b", "c"} {

@@ -10,6 +10,7 @@ import (
 
 	"outbox-relay/internal/mysql/lease"
 	"outbox-relay/internal/support/async"
+	"outbox-relay/relay/standby"
 )
 
 // Relay is one instance of a relay. Run may be called once.
@@ -22,7 +23,7 @@ type Relay struct {
 	pause   pauseState
 	halts   haltState
 	history *history // outlives a reload
-	health  *healthMonitor
+	standby *standby.Monitor
 
 	watchdog watchdog
 
@@ -31,22 +32,11 @@ type Relay struct {
 	// progress of a session. It is zero on a standby, outlives a reload, and is used only by the lifecycle.
 	behindSince time.Time
 
-	// mu guards the four fields below. The lifecycle and watchTables write them, and Status reads them.
-	mu        sync.Mutex
-	session   *session // nil unless active
-	unwatched []string // tables of the active instance's checkpoint that this standby has no rule for
-	storeErr  error    // why the checkpoint cannot be loaded or claimed
-	waiting   waitReason
+	// mu guards the two fields below. The lifecycle writes them, and Status reads them.
+	mu       sync.Mutex
+	session  *session // nil unless active
+	storeErr error    // why the checkpoint cannot be loaded or claimed
 }
-
-// waitReason is why an instance is not asking for the lease.
-type waitReason uint8
-
-const (
-	notWaiting waitReason = iota
-	waitingForStore
-	waitingAfterFailover
-)
 
 var (
 	// ErrActive is returned when another relay of this name is active and the relay may not stand by.
@@ -58,7 +48,7 @@ var (
 	errTakenOver = errors.New("another instance of this relay has taken over")
 	// errLeaseTaken is a takeover by an instance that was seen holding the lease.
 	errLeaseTaken = fmt.Errorf("%w: it holds the leader lease", errTakenOver)
-	// errYielded is the cause with which the health monitor cancels a candidacy.
+	// errYielded is the cause with which the standby.Monitor cancels a candidacy.
 	errYielded = errors.New("yielded to a standby")
 )
 
@@ -86,7 +76,7 @@ func New(o Options) (*Relay, error) {
 	}
 
 	r.halts = haltState{opts: &r.opts, relay: r, requested: make(chan struct{})}
-	r.health = newHealthMonitor(r)
+	r.standby = newStandbyMonitor(r)
 	r.metrics = newMetrics(r, o.Registerer)
 	return r, nil
 }
@@ -99,21 +89,6 @@ func (r *Relay) Run(ctx context.Context) error { return r.supervise(ctx) }
 // background runs f until the returned function is called, which waits for it. The end of ctx does not stop f.
 func background(ctx context.Context, f func(context.Context)) (stop func()) {
 	return async.Start(context.WithoutCancel(ctx), f)
-}
-
-// setWaiting records why the relay is not asking for the lease, and wakes the health monitor, whose tests depend on
-// that.
-func (r *Relay) setWaiting(reason waitReason) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.waiting = reason
-	async.Notify(r.health.wake)
-}
-
-func (r *Relay) waitReason() waitReason {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.waiting
 }
 
 func (r *Relay) setSession(s *session) {

@@ -13,6 +13,7 @@ import (
 	"outbox-relay/internal/status"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
+	"outbox-relay/relay/standby"
 )
 
 // runLifecycle is the life of a relay: it alternates between standby and active until Run must return. DESIGN.md has
@@ -20,7 +21,7 @@ import (
 // goroutine, releases the lease and returns ErrFrozen.
 func (r *Relay) runLifecycle(ctx context.Context) error {
 	defer background(ctx, r.watchStatus)()
-	defer background(ctx, r.watchTables)()
+	defer background(ctx, r.standby.WatchTables)()
 	var c candidacy
 	defer func() { _, _ = c.end(nil) }() // only a panic leaves anything to release
 
@@ -35,7 +36,7 @@ func (r *Relay) runLifecycle(ctx context.Context) error {
 		//   - loader.halt, inside nextSession, if no session can start.
 		//   - session.halt, inside runSession, until a skip or a retry ends the session with a restart.
 		//   - sourceRetry.await, inside runSession, between attempts to read a source that may recover.
-		// It keeps the lease, unless it yields because its own setup is at fault; see healthMonitor.isBlocked.
+		// It keeps the lease, unless it yields because its own setup is at fault; see standby/yield.go.
 		for active {
 			var s *session
 			if s, err = c.loader.nextSession(c.ctx); err != nil {
@@ -61,7 +62,7 @@ func (r *Relay) runLifecycle(ctx context.Context) error {
 			// YIELDING: this instance cannot publish, so it leaves the lease to a standby that can.
 			r.standAside(ctx)
 		case toStandby, toFenced:
-			r.history.sawOtherLeader.Store(true)
+			r.history.others.NoteOtherLeader()
 			r.log.Warn("standing by: another instance has taken over")
 			if r.opts.NoStandby {
 				return ErrActive
@@ -83,7 +84,7 @@ type transition uint8
 const (
 	toExit      transition = iota // Run's context has ended, the work is done, or an error or a halt ends Run
 	toReloading                   // Run's context has ended with ErrReload, and the tenure is kept
-	toYielding                    // the health monitor has found a standby that can publish
+	toYielding                    // the standby.Monitor has found a standby that can publish
 	toStandby                     // another instance holds the lease
 	toFenced                      // another instance has taken over, but was not seen holding this instance's lease
 )
@@ -91,21 +92,21 @@ const (
 // candidacy is one round of runLifecycle, in which the relay stands by and may become active. It holds what the relay
 // acquires on the way, and end releases that in the reverse order.
 type candidacy struct {
-	relay      *Relay
-	ctx        context.Context // ends with Run's context, or with the cause errYielded
-	cancel     context.CancelCauseFunc
-	stopHealth func()
+	relay       *Relay
+	ctx         context.Context // ends with Run's context, or with the cause errYielded
+	cancel      context.CancelCauseFunc
+	stopMonitor func()
 
 	tenure   *tenure // nil until the store is open
 	loader   *loader // nil until the lease is held
 	failures int     // the sessions in a row that have failed, for the backoff
 }
 
-// beginCandidacy starts the health monitor, which makes the relay yield by canceling the candidacy's context.
+// beginCandidacy starts the standby.Monitor, which makes the relay yield by canceling the candidacy's context.
 func (r *Relay) beginCandidacy(ctx context.Context) candidacy {
 	ctx, cancel := context.WithCancelCause(ctx)
-	stop := background(ctx, func(ctx context.Context) { r.health.run(ctx, func() { cancel(errYielded) }) })
-	return candidacy{relay: r, ctx: ctx, cancel: cancel, stopHealth: stop}
+	stop := background(ctx, func(ctx context.Context) { r.monitorFitness(ctx, func() { cancel(errYielded) }) })
+	return candidacy{relay: r, ctx: ctx, cancel: cancel, stopMonitor: stop}
 }
 
 // standBy blocks until this instance has the store and the lease. It returns false and no error if c.ctx ends first.
@@ -163,7 +164,7 @@ func (c *candidacy) end(err error) (transition, error) {
 	}
 	defer func() { *c = candidacy{} }()
 	defer c.cancel(nil)
-	defer c.stopHealth()
+	defer c.stopMonitor()
 
 	if c.loader != nil {
 		err = c.resign(err)
@@ -207,8 +208,8 @@ func (c *candidacy) resign(err error) error {
 // After a fencing, the other instance may hold a lease on another server. If both instances competed at once, they
 // would end each other's binlog dumps in turn.
 func (r *Relay) standAside(ctx context.Context) {
-	r.setWaiting(waitingAfterFailover)
-	defer background(ctx, func(ctx context.Context) { r.health.run(ctx, func() {}) })()
+	r.standby.SetWaiting(standby.WaitingAfterFailover)
+	defer background(ctx, func(ctx context.Context) { r.monitorFitness(ctx, func() {}) })()
 	_ = backoff.Sleep(ctx, backoff.Delay(1, failoverWait, failoverWait))
 }
 
@@ -314,9 +315,9 @@ func (r *Relay) endTenure(ctx context.Context, t *tenure, err error) error {
 
 // waitStore opens the store, waiting while another process on this machine has it.
 func (r *Relay) waitStore(ctx context.Context) (checkpoint.Store, error) {
-	defer r.setWaiting(notWaiting)
+	defer r.standby.SetWaiting(standby.NotWaiting)
 	for attempt := 1; ; attempt++ {
-		store, err := r.opts.OpenStore()
+		store, err := r.opts.Target.Output.OpenStore()
 		if !errors.Is(err, checkpoint.ErrHeld) {
 			if attempt > 1 { // this standby has waited for the file instead of the lease
 				lease.TakingOver()
@@ -327,8 +328,8 @@ func (r *Relay) waitStore(ctx context.Context) (checkpoint.Store, error) {
 			return nil, fmt.Errorf("%w: %w", ErrActive, err)
 		}
 		if attempt == 1 {
-			r.setWaiting(waitingForStore)
-			r.history.sawOtherLeader.Store(true)
+			r.standby.SetWaiting(standby.WaitingForStore)
+			r.history.others.NoteOtherLeader()
 			r.log.Info("standing by", "err", status.Sentence(err))
 		}
 		if err := backoff.Sleep(ctx, backoff.Delay(attempt, minRetry, maxStoreWait)); err != nil {
@@ -352,8 +353,8 @@ func (r *Relay) waitLease(ctx context.Context, ended <-chan error) error {
 			return ErrActive
 		case s.Other && !logged:
 			r.log.Info("standing by: another relay of this name holds the leader lease")
-			r.history.sawOtherLeader.Store(true)
-			stopWatching = background(ctx, r.watchLeader)
+			r.history.others.NoteOtherLeader()
+			stopWatching = background(ctx, r.standby.WatchLeader)
 			logged = true
 		}
 

@@ -24,12 +24,11 @@ func scenario(t *testing.T, f func(t *testing.T, g *rig)) {
 
 func TestFirstPositionIsSavedBeforeTheSourceIsOpened(t *testing.T) {
 	scenario(t, func(t *testing.T, g *rig) {
-		open := g.options.OpenSource
-		g.options.OpenSource = nil
+		g.options.Source = nil
 		if _, err := relay.New(g.options); err == nil {
 			t.Error("a relay without a source is accepted")
 		}
-		g.options.OpenSource = open
+		g.options.Source = g.mysql
 		g.place.fail = errors.New("disk full")
 		r, err := relay.New(g.options)
 		if err != nil {
@@ -399,7 +398,7 @@ func TestStopOnStandbyIsImmediate(t *testing.T) {
 
 func TestDamagedCheckpointIsRefused(t *testing.T) {
 	scenario(t, func(t *testing.T, g *rig) {
-		g.options.OpenStore = func() (checkpoint.Store, error) { return damaged{}, nil }
+		g.output.Store = func() (checkpoint.Store, error) { return damaged{}, nil }
 		g.start()
 		if err := <-g.done; !errors.Is(err, checkpoint.ErrDamaged) {
 			t.Errorf("got %v", err)

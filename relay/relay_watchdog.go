@@ -66,7 +66,7 @@ type activities struct{ pump, acks, saver activity }
 type watchdog struct {
 	failedChecks        atomic.Int32                  // seconds since progress was last seen
 	suspect             atomic.Pointer[string]        // the part that was stuck at the last finished Status call, or nil
-	unwatchedStatsCalls atomic.Int32                  // running calls of Sink.Stats, counted unless Options.WatchSink is set
+	unwatchedStatsCalls atomic.Int32                  // running calls of Sink.Stats, counted unless Target.WatchSink is set
 	frozen              atomic.Pointer[status.Status] // replaces the status once the relay has given up
 	tenure              atomic.Pointer[tenure]        // whose lease is to be given up
 	lastStates          [3]uint64                     // of the three activities; used only by Relay.stuckPart
@@ -105,7 +105,7 @@ func (r *Relay) stuckPart(st *status.Status) string {
 		return "the handling of acknowledgements"
 	case saver == phaseWorking:
 		return "the checkpoint"
-	case pump == phaseInSink && idle && r.opts.WatchSink:
+	case pump == phaseInSink && idle && r.opts.Target.WatchSink:
 		return "the publisher"
 	}
 	return ""
@@ -113,7 +113,7 @@ func (r *Relay) stuckPart(st *status.Status) string {
 
 // sinkStats returns the sink's state. Time spent in a sink that is not watched does not count.
 func (r *Relay) sinkStats(s *session) sink.Stats {
-	if !r.opts.WatchSink {
+	if !r.opts.Target.WatchSink {
 		r.watchdog.unwatchedStatsCalls.Add(1)
 		defer r.watchdog.unwatchedStatsCalls.Add(-1)
 	}

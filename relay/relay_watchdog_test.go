@@ -43,9 +43,9 @@ func blockAt(g *rig, place string) (release func()) {
 			<-released
 		}
 	}
-	open := g.options.OpenSink
+	open := g.output.Sink
 	g.options.Points = func(p relay.Point) { at(string(p)) }
-	g.options.OpenSink = func(h sink.Hooks, reg prometheus.Registerer) (sink.Sink, error) {
+	g.output.Sink = func(h sink.Hooks, reg prometheus.Registerer) (sink.Sink, error) {
 		s, err := open(h, reg)
 		return hookedSink{s, at}, err
 	}
@@ -60,7 +60,7 @@ func TestAFrozenRelayGivesUpItsLease(t *testing.T) {
 		t.Run(place, func(t *testing.T) {
 			scenario(t, func(t *testing.T, g *rig) {
 				release := blockAt(g, place)
-				g.options.WatchSink = true
+				g.options.Target.WatchSink = true
 				g.start()
 				began := time.Now()
 				err := <-g.done

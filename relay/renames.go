@@ -52,7 +52,7 @@ type sessionRenames struct{ session *session }
 // RenamedTo returns the table's new name. awaited means that the rules already use that name, but the relay has not
 // read the RENAME TABLE yet.
 func (r sessionRenames) RenamedTo(table catalog.TableName) (now catalog.TableName, awaited bool) {
-	if h := r.session.opts.RuleHistory; h != nil {
+	if h := r.session.opts.Target.RuleHistory; h != nil {
 		if to, awaited := h.Awaited[router.TableName(table)]; awaited {
 			return catalog.TableName(to), true
 		}
@@ -86,7 +86,7 @@ func (s *session) straysForSource() (tables []binlog.RetiredTable) {
 	rules := s.saver.rules
 	for _, t := range rules.Renames().Strays(s.opts.Tables) {
 		// An awaited table has a rule for its new name already. Written means that an INSERT was reported before.
-		if _, awaited := s.opts.RuleHistory.Awaited[t.From]; !awaited && !t.Written {
+		if _, awaited := s.opts.Target.RuleHistory.Awaited[t.From]; !awaited && !t.Written {
 			tables = append(tables, binlog.RetiredTable{
 				Name: catalog.TableName(t.To), Passed: func() { rules.NoteInsert(t.To) },
 			})

@@ -15,7 +15,6 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/cleanup"
 	"outbox-relay/internal/cleanup/afterpublish"
 	"outbox-relay/internal/permit"
 	"outbox-relay/internal/poison"
@@ -71,7 +70,7 @@ type session struct {
 	snapshot  *snapshotInput // is read first; may be nil
 	sink      sink.Sink
 	committer *committer       // nil unless the sink is Transactional
-	encoder   *retryingEncoder // nil without Options.Encoder
+	encoder   *retryingEncoder // nil without Rules.Encoder
 
 	activities   activities
 	ruleWarnings ruleWarnings
@@ -131,15 +130,16 @@ func newSession(r *Relay, store checkpoint.Store, c *checkpoint.Checkpoint, term
 	s.saver = &saver{
 		opts: s.opts, log: s.log, metrics: s.metrics, pause: s.pause, history: r.history,
 		activity: &s.activities.saver, cluster: newClusterWatch(r, c), held: held, topicSkips: &s.stalls.skips,
-		retired: retired, gaps: newOpenGaps(r, c, retired), origin: c.Origin, rules: r.opts.RuleHistory.NewRecorder(c),
+		retired: retired, gaps: newOpenGaps(r, c, retired), origin: c.Origin, rules: r.opts.Target.RuleHistory.NewRecorder(c),
 		problems: stored.NewSession(c, r.opts.ignoresUpdates),
 		store:    store, progress: s.progress, partial: partial, skips: s.poison.skips, saved: s.saved,
 		token: nextToken(c), columns: c.Columns, servers: c.Servers, dirty: true, requested: make(chan struct{}, 1),
 	}
 	r.loadTopicState(c)
 	s.poison.onDropped = s.saver.recordDroppedRow
-	if letters := r.opts.Wiring.DeadLetters; letters != nil {
-		letters.OnExpired(s.saver.problems.RecordSkipped)
+	r.opts.Target.DeadLetters.OnExpired(s.saver.problems.RecordSkipped)
+	for _, w := range r.opts.allWatchers() {
+		s.tasks = append(s.tasks, w.Run)
 	}
 
 	tracker.Snapshot(c.Snapshot)
@@ -155,27 +155,26 @@ func newSession(r *Relay, store checkpoint.Store, c *checkpoint.Checkpoint, term
 
 // attachAuditAndMarking attaches the audit and after_publish, if the options ask for them.
 func (s *session) attachAuditAndMarking(c *checkpoint.Checkpoint) error {
-	if s.opts.NewAuditor != nil {
-		s.auditor = s.opts.NewAuditor(c.Audit, s.auditHooks(c.RuleHistory))
+	if s.opts.Target.audits() {
+		s.auditor = s.opts.Target.Audit.NewAuditor(c.Audit, s.auditHooks(c.RuleHistory))
 		s.tasks = append(s.tasks, s.auditor.Run)
 		s.saver.auditState = s.auditor.State
 		s.poison.onSkipped = s.auditor.Skipped
 	}
 
-	var eras []cleanup.RulePeriod
-	if s.opts.Wiring.Eras != nil {
-		eras = s.opts.Wiring.Eras(c)
+	eras := s.opts.Target.Cluster.RulePeriods(c)
+	if len(eras) > 0 {
 		s.tasks = append(s.tasks, func(ctx context.Context) { s.retireTopics(ctx, eras) })
 	}
 
-	if s.opts.AfterPublish == nil {
+	if s.opts.Target.AfterPublish == nil {
 		isMove := func(g checkpoint.Gap) bool { return g.Cause == checkpoint.GapMoved } // the other source deletes them
 		if afterpublish.HasDelayedDeletes(c.Marking) && !slices.ContainsFunc(c.Gaps, isMove) {
 			s.log.Warn("after_publish was removed, so the rows that waited to be deleted stay; see docs/run/cleanup.md")
 		}
 		return nil
 	}
-	o := *s.opts.AfterPublish // a copy, because each session completes it with its own parts
+	o := *s.opts.Target.AfterPublish // a copy, because each session completes it with its own parts
 	o.Audit = s.auditor
 	o.Eras = eras
 	o.Updated = s.saver.problems.Updated
@@ -189,7 +188,7 @@ func (s *session) open(reg prometheus.Registerer) (err error) {
 		reg.MustRegister(s.auditor)
 	}
 
-	if s.sink, err = s.opts.OpenSink(s.sinkHooks(), reg); err != nil {
+	if s.sink, err = s.opts.Target.Output.OpenSink(s.saver.store, s.sinkHooks(), reg); err != nil {
 		return err
 	}
 	if t, ok := s.sink.(sink.Transactional); ok {
@@ -204,8 +203,8 @@ func (s *session) open(reg prometheus.Registerer) (err error) {
 
 	s.pump = newPump(s, s.wrapSink())
 	s.tasks = append(s.tasks, s.stalls.watchPurges, func(ctx context.Context) { s.headroom.run(ctx, reg) })
-	if s.opts.OpenPoller != nil {
-		return s.openPolling()
+	if source, polls := s.opts.Source.(PollSource); polls {
+		return s.openPolling(source)
 	}
 	return s.openBinlog()
 }
@@ -259,10 +258,8 @@ func (s *session) run(ctx context.Context) error {
 			s.end(fmt.Errorf("publishing: %w", err))
 		}
 	})
-	for _, task := range append(s.tasks, s.keepSaving, s.guardLease, s.opts.Monitor) {
-		if task != nil {
-			wg.Go(func() { task(work) })
-		}
+	for _, task := range append(s.tasks, s.keepSaving, s.guardLease) {
+		wg.Go(func() { task(work) })
 	}
 	wg.Go(func() {
 		s.awaitEnd(ctx, work)

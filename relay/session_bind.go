@@ -62,7 +62,7 @@ func (p *pump) bind(ctx context.Context, t *event.Table) (err error) {
 // when a new rule is deployed together with its migration.
 func (p *pump) bindRenamed(ctx context.Context, t *event.Table) (*router.Binding, error) {
 	b, err := p.tables.rules.Renames().Bind(p.opts.Router, t)
-	if p.tables.rules == nil || p.opts.RuleHistory.Unread == nil || !errors.As(err, new(*router.ColumnError)) {
+	if p.tables.rules == nil || p.opts.Target.RuleHistory.Unread == nil || !errors.As(err, new(*router.ColumnError)) {
 		return b, err
 	}
 
@@ -71,7 +71,7 @@ func (p *pump) bindRenamed(ctx context.Context, t *event.Table) (*router.Binding
 		p.activity.enter(phaseWaiting)
 		defer p.activity.enter(phaseWorking)
 		p.sink.Flush()
-		unread := p.opts.RuleHistory.Unread(ctx, p.tracker.Position().Set, p.opts.Tables)
+		unread := p.opts.Target.RuleHistory.Unread(ctx, p.tracker.Position().Set, p.opts.Tables)
 		if ctx.Err() != nil {
 			return nil, ctx.Err()
 		}

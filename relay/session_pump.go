@@ -143,8 +143,8 @@ func (p *pump) publishRow(ctx context.Context, micros int64) (enqueued bool, _ e
 
 	// A routing error is not returned yet, because a skip, a permit or the poison policy may deal with the row.
 	d := p.decider.decide(ctx, &p.currentRow, outcome, err)
-	if p.opts.Trace != nil && d.hasRecord() {
-		p.rec.Trace = p.opts.Trace(&p.row, &p.rec, micros)
+	if p.opts.Target.Trace != nil && d.hasRecord() {
+		p.rec.Trace = p.opts.Target.Trace(&p.row, &p.rec, micros)
 	}
 
 	switch d.action {
@@ -302,7 +302,7 @@ func (p *pump) noteCaughtUp() (first bool) {
 	return first
 }
 
-// waitRoom blocks while the tracker has Options.MaxInFlight entries.
+// waitRoom blocks while the tracker has Timing.MaxInFlight entries.
 func (p *pump) waitRoom(ctx context.Context) error {
 	p.activity.enter(phaseInSink)
 	defer p.activity.enter(phaseWaiting)

@@ -59,7 +59,7 @@ func TestAPermitDiscardsOnlyTheRowsThatWereCounted(t *testing.T) {
 
 func TestAnInterruptionDiscardsNoRow(t *testing.T) {
 	s := newIdleSession(t)
-	s.opts.PoisonPolicy = func(int) poison.Policy { return poison.Policy{Action: poison.Skip} }
+	s.opts.Poison.Default = poison.Policy{Action: poison.Skip}
 	s.poison.skips = newRowSkips([]checkpoint.Skip{{Position: trialRow, Table: "app.o"}})
 	s.out.err = context.Canceled
 	p := s.pump
@@ -90,7 +90,7 @@ func TestADeadLetterLosesItsValueOnlyAsALastResort(t *testing.T) {
 		"its timestamp is rejected":   {router.Record{Topic: "dead", Headers: marked}, timestamp},
 	} {
 		s := newIdleSession(t)
-		s.opts.PoisonPolicy = func(int) poison.Policy { return poison.Policy{Action: poison.DeadLetter, Topic: "dead"} }
+		s.opts.Poison.Default = poison.Policy{Action: poison.DeadLetter, Topic: "dead"}
 		rec := &c.rec
 		rec.Value = []byte("v")
 

@@ -1,7 +1,6 @@
 package relay_test
 
 import (
-	"context"
 	"testing"
 	"time"
 
@@ -12,6 +11,7 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/sink"
 	"outbox-relay/internal/testkit/instructions"
+	"outbox-relay/internal/testkit/scripted"
 	"outbox-relay/relay"
 	"outbox-relay/router"
 )
@@ -57,15 +57,18 @@ func publisher(tb testing.TB, alone bool) func() {
 	if err != nil {
 		tb.Fatal(err)
 	}
-	o := relay.Options{
-		Name: "orders", Instance: "one", Router: routes, Isolation: &relay.Isolation{},
-		OpenStore: new(place).open, Lease: newLease(),
-		SaveInterval: interval, Heartbeat: time.Second, DrainTimeout: time.Second, MaxInFlight: 100,
+	source := &scripted.Source{
+		OpenSource: func(*gtid.Set, binlog.Hooks, prometheus.Registerer) (binlog.TransactionReader, error) {
+			return newSource(), nil
+		},
 	}
-	o.FirstPosition = func(context.Context) (*gtid.Set, error) { return &gtid.Set{}, nil }
-	o.OpenSink = func(sink.Hooks, prometheus.Registerer) (sink.Sink, error) { return &isolatingSink{}, nil }
-	o.OpenSource = func(*gtid.Set, binlog.Hooks, prometheus.Registerer) (binlog.TransactionReader, error) {
-		return newSource(), nil
+	output := &scripted.Output{
+		Sink: func(sink.Hooks, prometheus.Registerer) (sink.Sink, error) { return &isolatingSink{}, nil },
+	}
+	o := relay.Options{
+		Name: "orders", Instance: "one", Router: routes, Lease: newLease(),
+		Source: source, Target: relay.Target{Output: output, Isolation: &relay.Isolation{}},
+		SaveInterval: interval, Heartbeat: time.Second, DrainTimeout: time.Second, MaxInFlight: 100,
 	}
 	row := binlog.Row{Table: outboxColumns}
 	for _, text := range []string{"1", "order", "key", "created", "{}"} {

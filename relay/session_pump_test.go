@@ -31,7 +31,7 @@ func TestPumpPublishesRowsInOrderUnderEachPolicyAndThenReadsTheBinlog(t *testing
 	} {
 		bothDeliveries(t, want, func(t *testing.T, g *rig, exactlyOnce bool) {
 			_, b := withRows(g, exactlyOnce, "a", nullKey, "b", tooLarge, "c", rejected, "d")
-			g.options.PoisonPolicy = func(int) poison.Policy { return poison.Policy{Action: action, Topic: "dead"} }
+			g.options.Poison.Default = poison.Policy{Action: action, Topic: "dead"}
 			g.start()
 			g.source.foreign(t, 11, true)
 			wantPublished(t, b, want)

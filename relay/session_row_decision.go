@@ -64,7 +64,7 @@ type rowDecider struct {
 	skips        *topicSkips    // for step 3
 	permit       *permit.Cursor // for step 4; nil if no row of a permit remains to be read
 
-	encoder  *retryingEncoder // encodes values with their schema; nil without Options.Encoder
+	encoder  *retryingEncoder // encodes values with their schema; nil without Rules.Encoder
 	poison   *poisonHandler   // has the poison policies, and reports failed rows
 	held     *hold.Ledger     // tracks how far each topic is published during a stall
 	activity *activity        // tells the watchdog when the pump is waiting for a server

@@ -194,7 +194,8 @@ func (r *rowTrial) row() binlog.Row {
 }
 
 func (r *rowTrial) session(routes *router.Router, m *metrics) *session {
-	o := &Options{Router: routes, Logger: slog.New(slog.DiscardHandler), MaxInFlight: 10, PoisonPolicy: r.policy}
+	o := completed(Options{Router: routes, Logger: slog.New(slog.DiscardHandler), MaxInFlight: 10})
+	o.Poison.Default = r.policy()
 	tracker := checkpoint.NewTracker(readThrough(10))
 	s := &session{
 		opts: o, log: o.Logger, metrics: m, tracker: tracker, progress: newProgress(tracker), saver: new(saver),
@@ -220,7 +221,7 @@ func (r *rowTrial) session(routes *router.Router, m *metrics) *session {
 	return s
 }
 
-func (r *rowTrial) policy(int) poison.Policy {
+func (r *rowTrial) policy() poison.Policy {
 	policy := poison.Policy{Topic: "dead"}
 	switch {
 	case r.has("skip"):

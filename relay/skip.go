@@ -251,11 +251,13 @@ func (o *Options) commandToResolve(h *HaltError) string {
 		word = quote.Shell(word)
 	}
 
-	command := "outbox-relay skip " + word
-	if o.SkipCommand != nil {
-		return o.SkipCommand(command)
+	switch {
+	case o.Commands.Flags.DryRun: // there is no checkpoint to store a skip in
+		return ""
+	case o.Commands.Stopped:
+		word += " --stopped"
 	}
-	return command
+	return o.withFlags("outbox-relay skip " + word)
 }
 
 // skipRequest has been accepted, and waits for the next session to store it. It is one of three kinds:

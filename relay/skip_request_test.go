@@ -10,12 +10,11 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/permit"
 	"outbox-relay/internal/poison"
 	"outbox-relay/internal/poll"
-	"outbox-relay/internal/problem"
 	"outbox-relay/internal/sink"
+	"outbox-relay/relay/standby"
 )
 
 func poisonHalt() *HaltError {
@@ -23,11 +22,11 @@ func poisonHalt() *HaltError {
 }
 
 func (s *idleSession) purgeThrough(last int64) {
-	s.opts.Purged = func(context.Context, mysqlconn.Login, *gtid.Set) (*gtid.Set, error) { return readThrough(last), nil }
+	s.opts.Source = purgedSource{purged: readThrough(last)}
 }
 
 func (s *idleSession) denyDeadLetters() {
-	s.opts.Wiring.DeadLetterACLs = func(context.Context, int) (problem.Steps, bool) { return nil, true }
+	s.opts.Target.DeadLetterTopics = deniedDeadLetters{}
 }
 
 func TestARequestIsAcceptedOnlyIfItDiscardsNoMoreThanItNames(t *testing.T) {
@@ -46,7 +45,7 @@ func TestARequestIsAcceptedOnlyIfItDiscardsNoMoreThanItNames(t *testing.T) {
 	}
 	const ofRow, ofTopic = "skip letter retry ", "topic letters "
 	lettersTo := func(topic string) func(*idleSession) {
-		return func(s *idleSession) { s.opts.Isolation = &Isolation{DeadLetterTopics: []string{topic}} }
+		return func(s *idleSession) { s.opts.Target.Isolation = &Isolation{DeadLetterTopics: []string{topic}} }
 	}
 
 	for name, c := range map[string]struct {
@@ -219,7 +218,7 @@ func TestAPermitEndsWithItsLastTransaction(t *testing.T) {
 	}
 
 	l.permit = granted
-	l.relay.opts.Wiring.StandIns = func(context.Context, permit.Rows) ([]permit.TableVersion, error) {
+	l.relay.opts.Target.Corrections = func(context.Context, permit.Rows) ([]permit.TableVersion, error) {
 		return nil, nil
 	}
 	got := []bool{applies(10), applies(10), applies(11), applies(10)}
@@ -228,14 +227,28 @@ func TestAPermitEndsWithItsLastTransaction(t *testing.T) {
 	}
 }
 
+// standByWithOwnFile makes r remember another leader, whose saves it could not see.
+func standByWithOwnFile(t *testing.T, r *Relay) {
+	t.Helper()
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	r.opts.Standby.WithoutCheckpoint = standby.Skips
+	newStandbyMonitor(r).WatchLeader(ended)
+	if !r.history.others.StoodBy() {
+		t.Fatal("the relay has not stood by")
+	}
+}
+
 // A first start applies source.start, which can skip rows.
 func TestALostCheckpointIsNeitherAFirstStartNorRestoredByASkipOfARow(t *testing.T) {
 	for _, last := range []*checkpoint.Checkpoint{nil, {GTIDSet: readThrough(10)}} {
 		for _, stoodBy := range []bool{false, true} {
 			l := loader{relay: newIdleSession(t).relay, store: forgetfulStore{}}
-			l.relay.history.firstPosition = readThrough(99)
+			l.relay.history.first = &First{Position: readThrough(99)}
+			if stoodBy {
+				standByWithOwnFile(t, l.relay)
+			}
 			l.relay.history.last.Store(last)
-			l.relay.history.stoodBy.Store(stoodBy)
 
 			c, err := l.load(t.Context(), &skipRequest{halt: poisonHalt()})
 			if lost, ok := errors.AsType[*lostCheckpoint](err); !ok || lost.last != last || lost.stoodBy {

@@ -51,7 +51,7 @@ type stalls struct {
 	// session.wrapSink sets these fields.
 	sink        sink.Isolator    // reports the real sink's stalled topics; nil if that sink cannot do so
 	holding     *hold.Sink       // nil unless stalled topics are isolated
-	encoder     *retryingEncoder // encodes values with their schema; nil without Options.Encoder
+	encoder     *retryingEncoder // encodes values with their schema; nil without Rules.Encoder
 	exactlyOnce bool
 }
 

@@ -18,10 +18,10 @@ type Isolation struct {
 
 // rulesFingerprint returns Isolation.Rules, or "" without isolation.
 func (o *Options) rulesFingerprint() string {
-	if o.Isolation == nil {
+	if o.Target.Isolation == nil {
 		return ""
 	}
-	return o.Isolation.Rules
+	return o.Target.Isolation.Rules
 }
 
 // isolatingSink is a Sink that can report its stalled topics and hand back their records.
@@ -39,7 +39,7 @@ func (s *session) wrapSink() sink.Sink {
 	s.stalls.skips.sink = s.stalls.sink
 
 	// With exactly-once delivery, a Kafka transaction commits for all topics or for none, so no topic can be isolated.
-	if s.opts.Isolation == nil || s.stalls.exactlyOnce {
+	if s.opts.Target.Isolation == nil || s.stalls.exactlyOnce {
 		return s.sink
 	}
 	return s.isolateTopics()
@@ -48,7 +48,7 @@ func (s *session) wrapSink() sink.Sink {
 // isolateTopics puts a hold.Sink in front of s.sink.
 func (s *session) isolateTopics() *hold.Sink {
 	o := hold.SinkOptions{
-		Config: s.opts.Isolation.Config, Isolator: s.stalls.sink, Hooks: s.sinkHooks(), Session: holdSession{s},
+		Config: s.opts.Target.Isolation.Config, Isolator: s.stalls.sink, Hooks: s.sinkHooks(), Session: holdSession{s},
 		Ledger: s.stalls.held, DrainTimeout: s.opts.DrainTimeout, Logger: s.log,
 	}
 	holding := hold.NewSink(s.sink, o)

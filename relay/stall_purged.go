@@ -35,8 +35,7 @@ const purgedQueryTimeout = 10 * time.Second
 // that wait for stalled topics. It may block for the network. It is safe for concurrent use.
 func (r *Relay) CanRestart(ctx context.Context) error {
 	s := r.currentSession()
-	// Options.Purged queries the source. Without it, the waiting rows are assumed to be readable again.
-	if s == nil || s.opts.Purged == nil {
+	if s == nil || s.opts.polls() { // polled rows stay in their tables
 		return nil
 	}
 
@@ -54,7 +53,7 @@ func (r *Relay) purgedRowsError() error {
 
 // watchPurges calls refreshPurged periodically until ctx ends.
 func (s *stalls) watchPurges(ctx context.Context) {
-	for s.opts.Purged != nil && backoff.Sleep(ctx, headroomInterval) == nil {
+	for !s.opts.polls() && backoff.Sleep(ctx, headroomInterval) == nil {
 		s.refreshPurged(ctx)
 	}
 }
@@ -76,7 +75,7 @@ func (s *stalls) refreshPurged(ctx context.Context) {
 
 	ctx, cancel := context.WithTimeout(ctx, purgedQueryTimeout)
 	defer cancel()
-	if purged, err := s.opts.Purged(ctx, login, s.restartPosition()); err == nil {
+	if purged, err := s.opts.binlog().Purged(ctx, login, s.restartPosition()); err == nil {
 		s.purged.Store(purged)
 	}
 }

@@ -1,7 +1,6 @@
 package relay
 
 import (
-	"context"
 	"errors"
 	"testing"
 
@@ -47,9 +46,9 @@ func TestRowsInFlightCanBeTheOnlyCopy(t *testing.T) {
 		} else {
 			tracker.Published(tracker.Begin(checkpoint.Transaction{Ranges: committedAt(11, 100).Ranges}), 1)
 		}
-		purged := func(context.Context, mysqlconn.Login, *gtid.Set) (*gtid.Set, error) { return c.purged, nil }
 		s := &stalls{
-			opts: &Options{Purged: purged}, tracker: tracker, held: hold.NewLedger(tracker, "", nil),
+			opts:    &Options{Source: purgedSource{purged: c.purged}},
+			tracker: tracker, held: hold.NewLedger(tracker, "", nil),
 			saved: &savedState{set: readThrough(10)}, binlogRetention: &headroomWatch{},
 			hooks: stallHooks{sourceStatus: connectedSource}, sink: stalledSink{topics: c.stalled},
 		}

@@ -57,7 +57,7 @@ func (l *loader) dropOutdatedStall(c *checkpoint.Checkpoint) {
 		return
 	}
 
-	o := l.relay.opts.Isolation
+	o := l.relay.opts.Target.Isolation
 	sameRules := o != nil && o.Rules == c.Stalled.Rules
 	if !sameRules || c.Snapshot.Reading() {
 		l.relay.log.Warn("this run's rules differ from those of the stall; the other topics' rows since then are repeated")

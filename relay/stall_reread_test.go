@@ -22,7 +22,7 @@ func TestRowsAreLeftOutAfterAStallOnlyUnderTheSameRules(t *testing.T) {
 		"a snapshot comes first":  {&Isolation{Rules: "same"}, &checkpoint.Snapshot{}, false},
 	} {
 		l := loader{relay: newIdleSession(t).relay}
-		l.relay.opts.Isolation = c.isolation
+		l.relay.opts.Target.Isolation = c.isolation
 		loaded := &checkpoint.Checkpoint{Stalled: &checkpoint.Stalled{Rules: "same"}, Snapshot: c.snapshot}
 		for range 2 {
 			if l.dropOutdatedStall(loaded); (loaded.Stalled != nil) != c.want {

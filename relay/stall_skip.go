@@ -78,7 +78,7 @@ func (r *Relay) SkipTopic(
 	case <-ctx.Done():
 		// In binlog mode, the request stays pending. In poll mode, the skip ends here, with the rows that have been marked so
 		// far. finish does nothing if the request has just been finished, so req.err may still be nil.
-		if r.opts.OpenPoller == nil {
+		if !r.opts.polls() {
 			return "", errors.New("the skip is accepted but not stored yet, so a restart would forget it: " +
 				cmp.Or(r.Status().Checkpoint.Error, "see outbox-relay status"))
 		}
@@ -124,7 +124,7 @@ func (s *stalls) waitingRowRule(topic string) int {
 
 // checkSkippable returns an error if the waiting rows of a topic cannot be skipped.
 func (s *stalls) checkSkippable(t hold.TopicReport) error {
-	switch o := s.opts.Isolation; {
+	switch o := s.opts.Target.Isolation; {
 	case !t.Stalled:
 		return fmt.Errorf("topic %q is not stalled; see outbox-relay status", t.Name)
 	case o != nil && slices.Contains(o.DeadLetterTopics, t.Name):
@@ -236,7 +236,7 @@ func (s *stalls) restartForTopicSkip(ctx context.Context, err error, unfinished 
 	// If the topic is isolated, the skip records where each partition's waiting rows begin in the spool. Otherwise the
 	// rows wait in the sink or the pump, and planTopicSkip makes the skip cover the topic's rows from the checkpoint's
 	// position on.
-	if refused == nil && s.holding != nil && s.opts.OpenPoller == nil {
+	if refused == nil && s.holding != nil && !s.opts.polls() {
 		refused = s.recordFirstWaitingRows(&req.TopicSkip, err)
 	}
 	if refused != nil {
@@ -245,7 +245,7 @@ func (s *stalls) restartForTopicSkip(ctx context.Context, err error, unfinished 
 	}
 
 	again.topicSkip = req
-	if s.opts.OpenPoller != nil { // in poll mode, the next session finds and counts the rows
+	if s.opts.polls() { // in poll mode, the next session finds and counts the rows
 		return again
 	}
 

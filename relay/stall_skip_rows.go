@@ -193,7 +193,7 @@ func extendSkipToDuplicates(skip *checkpoint.TopicSkip, c *checkpoint.Checkpoint
 func (s *stalls) newFailureClassifier(
 	stored []checkpoint.TopicSkip, renames afterpublish.Renames,
 ) afterpublish.FailureClassifier {
-	routes, skips := s.opts.Isolation.Router, topicSkips{stored: stored, sink: s.sink}
+	routes, skips := s.opts.Target.Isolation.Router, topicSkips{stored: stored, sink: s.sink}
 	var rec router.Record
 	var table *event.Table
 	var binding *router.Binding

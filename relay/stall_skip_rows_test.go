@@ -97,7 +97,8 @@ func TestASkipCoversOnlyTheRowsThatWereWaiting(t *testing.T) {
 // Other rules may send a topic rows that the operator has never seen waiting for it.
 func TestASkipDoesNotDropTheRowsThatAReloadReroutes(t *testing.T) {
 	for rules, wantDropped := range map[string]bool{"same": true, "other": false} {
-		l := loader{relay: &Relay{opts: Options{Isolation: &Isolation{Rules: rules}}, log: slog.New(slog.DiscardHandler)}}
+		o := Options{Target: Target{Isolation: &Isolation{Rules: rules}}}
+		l := loader{relay: &Relay{opts: o, log: slog.New(slog.DiscardHandler)}}
 		c := &checkpoint.Checkpoint{
 			GTIDSet: readThrough(10), Stalled: &checkpoint.Stalled{Through: readThrough(50), Rules: "same"},
 			TopicSkips: []checkpoint.TopicSkip{{Topic: "t", Through: readThrough(50), Rules: "same"}},

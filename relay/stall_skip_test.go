@@ -9,14 +9,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/permit"
 	"outbox-relay/internal/poison"
-	"outbox-relay/internal/poll"
 	"outbox-relay/router"
 )
 
@@ -60,7 +56,7 @@ func TestASkipOfATopicIsCheckedAgainOnceItsSessionHasEnded(t *testing.T) {
 				sink.topics = nil
 			}
 			if c.polls {
-				s.opts.OpenPoller = func(poll.Hooks, prometheus.Registerer) (*poll.Poller, error) { return nil, nil }
+				s.opts.Source = polledSource{}
 			}
 			if c.counted > 0 {
 				request.permit = &permit.Permit{Through: readThrough(c.counted), Rows: make(permit.Rows, 1)}
@@ -206,9 +202,7 @@ func TestSpooledRowsCanBeTheOnlyCopy(t *testing.T) {
 			if err := s.relay.CanRestart(t.Context()); !errors.Is(err, c.want) {
 				t.Errorf("%s, round %d: got %v, want %v", name, round, err, c.want)
 			}
-			s.opts.Purged = func(context.Context, mysqlconn.Login, *gtid.Set) (*gtid.Set, error) {
-				return nil, errors.New("down")
-			}
+			s.opts.Source = purgedSource{}
 		}
 	}
 }
@@ -234,7 +228,7 @@ func TestASpooledPoisonRowIsDiscardedOnlyByItsPolicy(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			s := newIdleSession(t)
-			s.opts.PoisonPolicy = func(int) poison.Policy { return poison.Policy{Action: action, Topic: "dead"} }
+			s.opts.Poison.Default = poison.Policy{Action: action, Topic: "dead"}
 			bad := poison.FromRouter(&router.Poison{Position: trialRow, Table: "app.o", Topic: "orders"})
 			s.spoolWith(t, func(rec *router.Record) error {
 				return s.stalls.holding.Refuse(t.Context(), rec, s.send(100), bad)

@@ -10,6 +10,7 @@ import (
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/sink"
 	"outbox-relay/internal/status"
+	"outbox-relay/relay/standby"
 )
 
 // Status returns the current state. Safe for concurrent use; it takes only short locks.
@@ -19,8 +20,9 @@ func (r *Relay) Status() status.Status {
 	}
 
 	r.mu.Lock()
-	s, storeErr, waiting := r.session, r.storeErr, r.waiting
+	s, storeErr := r.session, r.storeErr
 	r.mu.Unlock()
+	waiting := r.standby.Waiting() != standby.NotWaiting
 	lease := r.opts.Lease.State()
 	st := status.Status{
 		Name: r.opts.Name, Instance: r.opts.Instance, Role: status.RoleStandby, StartedAt: r.started,
@@ -39,16 +41,16 @@ func (r *Relay) Status() status.Status {
 		if storeErr != nil {
 			st.Checkpoint.Error = problem.From(problem.CheckpointFailing, storeErr).Completed(r.opts.withFlags).Line()
 		}
-		st.LastError = cmp.Or(st.Halted, st.LeaseErr, st.Checkpoint.Error, status.Sentence(r.health.probeFailure()))
-		found.add(r.standbyWarnings()...)
-		e := observations{probe: r.health.probeResult(), probeFailingSince: r.health.failureBegan(), store: storeErr}
-		found.setReadiness(&st, blockersWithoutSession(&st, lease, waiting != notWaiting, e))
-		if standsBy := lease.Other || waiting != notWaiting; standsBy && st.Halted == "" {
-			r.describeStandby(&st, lease, found)
+		st.LastError = cmp.Or(st.Halted, st.LeaseErr, st.Checkpoint.Error, status.Sentence(r.standby.ProbeFailure()))
+		found.add(r.standby.TableWarnings()...)
+		e := observations{probe: r.standby.ProbeResult(), probeFailingSince: r.standby.FailingSince(), store: storeErr}
+		found.setReadiness(&st, blockersWithoutSession(&st, lease, waiting, e))
+		if standsBy := lease.Other || waiting; standsBy && st.Halted == "" {
+			found.addWithFlagsSet(r.standby.Report(&st, lease.Other)...)
 		}
 	} else {
 		in := s.currentInput()
-		e := observations{src: in.Status(), sink: r.sinkStats(s), probe: r.health.probeFailure(), lease: lease.Err}
+		e := observations{src: in.Status(), sink: r.sinkStats(s), probe: r.standby.ProbeFailure(), lease: lease.Err}
 		if !e.src.Connected && !lease.Held && lease.Err != nil {
 			e.src.LastError = lease.Err // nothing is read without the lease
 			e.src.Since = r.outageBegan(e.src.Since)
@@ -65,13 +67,13 @@ func (r *Relay) Status() status.Status {
 		found.setReadiness(&st, s.blockers(&st, in, e))
 	}
 
-	if r.opts.OpenPoller != nil {
+	if r.opts.polls() {
 		st.Source.Mode, st.Source.ServerUUID = "poll", ""
 	}
 	r.describeLosses(&st, found)
 	st.Ready = st.Reason == ""
 	st.Tables = slices.Clone(r.opts.Tables)
-	st.Sink.Type, st.Sink.Brokers = r.opts.SinkType, slices.Clone(r.opts.Wiring.Brokers)
+	st.Sink.Type, st.Sink.Brokers = r.opts.Target.Type, slices.Clone(r.opts.Target.Brokers)
 	if c := r.history.last.Load(); c != nil {
 		found.earlyDeletes = c.EarlyDeletes
 	}

@@ -30,11 +30,7 @@ func (c *rowProblemCollector) Collect(ch chan<- prometheus.Metric) {
 		skipped = last.Skipped
 	}
 
-	var ofLetters []string
-	if letters := c.relay.opts.Wiring.DeadLetters; letters != nil {
-		ofLetters = letters.Reasons()
-	}
-
+	ofLetters := c.relay.opts.Target.DeadLetters.Reasons()
 	for p := range c.series(c.relay.Status().Problems, skipped, ofLetters) {
 		ch <- prometheus.MustNewConstMetric(rowProblemsDesc, prometheus.GaugeValue, 1, string(p.code), p.reason, p.table)
 	}

@@ -13,6 +13,7 @@ import (
 	"outbox-relay/internal/sink"
 	"outbox-relay/internal/status"
 	"outbox-relay/internal/support/quote"
+	"outbox-relay/relay/standby"
 )
 
 // /readyz decides whether a rollout proceeds, so a relay must not look ready while it cannot publish, and must not flap
@@ -64,7 +65,7 @@ func firstReason(o *Options, st *status.Status, blockers []blocker) (status.Caus
 // ready.
 func blockersWithoutSession(st *status.Status, lease lease.State, waiting bool, e observations) []blocker {
 	// An instance that has yielded needs a second to see who holds the lease. Its problem has not ended meanwhile.
-	requestingAgain := !lease.Held && lease.Err == nil && e.probe != nil && !errors.Is(e.probe, errNotProbed)
+	requestingAgain := !lease.Held && lease.Err == nil && e.probe != nil && !errors.Is(e.probe, standby.ErrNotProbed)
 	switch {
 	case st.Halted != "":
 		return nil
@@ -87,7 +88,7 @@ func blockersWithoutSession(st *status.Status, lease lease.State, waiting bool, 
 	return []blocker{starting("starting: requesting the leader lease from the source")}
 }
 
-// probeBlockers returns the blocker for the result of Options.Probe, if there is one.
+// probeBlockers returns the blocker for the result of standby.Checker.Probe, if there is one.
 func probeBlockers(err error) []blocker {
 	switch coded, _ := errors.AsType[problem.CodedError](err); {
 	case coded.Code == problem.MySQLUnavailable:
@@ -96,7 +97,7 @@ func probeBlockers(err error) []blocker {
 		return []blocker{blocking(status.CauseKafka, problem.From(coded.Code, err).After("this instance could not publish: "))}
 	case err == nil:
 		return nil
-	case errors.Is(err, errNotProbed):
+	case errors.Is(err, standby.ErrNotProbed):
 		return []blocker{starting(err.Error())}
 	case errors.As(err, new(*checkpoint.Error)):
 		return []blocker{blocking(status.CauseCheckpoint, problem.From(problem.CheckpointFailing, err))}

@@ -60,7 +60,7 @@ func TestARelayThatRestartsDuringAStallIsNotReady(t *testing.T) {
 	for name, rules := range map[string]string{"the same rules": "ours", "other rules": "theirs"} {
 		t.Run(name, func(t *testing.T) {
 			scenario(t, func(t *testing.T, g *rig) {
-				g.options.Isolation = &relay.Isolation{Rules: "ours"}
+				g.options.Target.Isolation = &relay.Isolation{Rules: "ours"}
 				g.place.stored = &checkpoint.Checkpoint{
 					Name: "orders", Tables: g.options.Tables, GTIDSet: set(t, uuid+":1-10"),
 					Stalled: &checkpoint.Stalled{

@@ -17,7 +17,7 @@ import (
 	"outbox-relay/internal/kafka/conn"
 	"outbox-relay/internal/kafka/publisher"
 	"outbox-relay/internal/problem"
-	"outbox-relay/internal/wiring"
+	"outbox-relay/relay/standby"
 	"outbox-relay/router"
 )
 
@@ -33,15 +33,14 @@ const (
 type prober struct {
 	cfg    *config.Config
 	store  *storeWatch
-	leads  func() bool // whether this instance holds the lease
-	topics []string    // the topics of the rules that are literal names
+	topics []string // the topics of the rules that are literal names
 	watch  *conn.Watch
 
 	loggedIn time.Time // of the last probe that logged in everywhere; zero after a failure
 }
 
-func newProber(cfg *config.Config, rules *router.Router, store *storeWatch, leads func() bool) *prober {
-	p := &prober{cfg: cfg, store: store, leads: leads}
+func newProber(cfg *config.Config, rules *router.Router, store *storeWatch) *prober {
+	p := &prober{cfg: cfg, store: store}
 	var others topicUses
 	for _, use := range rules.Topics() {
 		if use.Topic != "" {
@@ -89,11 +88,11 @@ func (p *prober) loginInterval() time.Duration {
 	return min(loginHeartbeats*p.cfg.Source.Heartbeat, maxLoginAge)
 }
 
-// probe implements relay.Options.Probe. Calls must not overlap. The leader probes only to decide whether it yields, so
+// probe tests the servers once. Calls must not overlap. The leader probes only to decide whether it yields, so
 // it always dials and logs in.
-func (p *prober) probe(ctx context.Context) (err error) {
+func (p *prober) probe(ctx context.Context, leads bool) (err error) {
 	began := time.Now()
-	logsIn := p.leads() || began.Sub(p.loggedIn) >= p.loginInterval()
+	logsIn := leads || began.Sub(p.loggedIn) >= p.loginInterval()
 	if logsIn {
 		p.watch.Renew(ctx)
 		p.store.renew()
@@ -139,9 +138,9 @@ func (p *prober) probeKafka(ctx context.Context, logsIn bool) error {
 	case err == nil:
 		return nil
 	case errors.As(err, new(*conn.Error)):
-		return wiring.SomeBrokersError{Err: err}
+		return standby.SomeBrokersError{Err: err}
 	}
-	return wiring.DeniedError{Err: err, TestedEvery: p.loginInterval()}
+	return standby.DeniedError{Err: err, TestedEvery: p.loginInterval()}
 }
 
 // probePermissions tests Write on the literal topics, and inspects the checkpoint topic. A topic that only matches a

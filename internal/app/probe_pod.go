@@ -13,7 +13,7 @@ import (
 	"outbox-relay/internal/status"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
-	"outbox-relay/relay"
+	"outbox-relay/relay/standby"
 )
 
 // PodProbe decides whether a process may replace another, as in a rollout or an eviction. It passes if no source shows
@@ -84,8 +84,8 @@ const (
 type probedSource struct {
 	runner *Runner
 
-	wake  chan struct{}                  // asks for a check
-	found atomic.Pointer[relay.Obstacle] // by the last check since the source was ready; may be nil
+	wake  chan struct{}                    // asks for a check
+	found atomic.Pointer[standby.Obstacle] // by the last check since the source was ready; may be nil
 
 	worked bool // it has been ready, so its addresses are right
 	last   sourceState
@@ -172,7 +172,7 @@ func (s *probedSource) check(ctx context.Context) {
 	switch {
 	case ctx.Err() != nil:
 	case err != nil:
-		s.found.Store(&relay.Obstacle{Cause: status.CauseConfig, Reason: err.Error(), Misconfigured: true})
+		s.found.Store(&standby.Obstacle{Cause: status.CauseConfig, Reason: err.Error(), Misconfigured: true})
 	default:
 		s.found.Store(new(obstacleOf(report)))
 	}

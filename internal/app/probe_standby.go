@@ -3,75 +3,83 @@ package app
 import (
 	"cmp"
 	"context"
-	"slices"
 	"strings"
-	"time"
 
 	"outbox-relay/config"
 	"outbox-relay/internal/app/check"
 	"outbox-relay/internal/app/preflight"
 	"outbox-relay/internal/app/setup"
+	"outbox-relay/internal/app/start"
+	"outbox-relay/internal/poll"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/checks"
 	"outbox-relay/internal/status"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay"
-	"outbox-relay/router"
+	"outbox-relay/relay/standby"
 )
 
-// standbyInterval is how often a ready standby repeats the tests of check.
-const standbyInterval = 5 * time.Minute
+// standby returns what a standby can observe. A run that only prints tests nothing, and never yields.
+func (a assembly) standby(source relay.Source) standby.Setup {
+	cfg := a.cfg
+	store := &storeWatch{cfg: cfg, flags: a.flags, tables: a.relayTables()}
+	s := standby.Setup{Store: store, SharedStore: cfg.Checkpoint.Store != config.StoreFile}
+	polling, polls := source.(*pollSource)
+	publishes := a.flags.Sink != setup.SinkStdout
 
-// wireStandby sets the options with which a standby finds out whether it could publish.
-func wireStandby(o *relay.Options, cfg *config.Config, f setup.RunOptions) {
-	store := &storeWatch{cfg: cfg}
-	lease := o.Lease
-	o.Probe = newProber(cfg, o.Router, store, func() bool { return lease.State().Held }).probe
-	o.Check = func(ctx context.Context) relay.Obstacle {
-		report, stored, err := check.Requirements(ctx, cfg, f)
-		switch {
-		case err != nil:
-			return relay.Obstacle{Cause: status.CauseConfig, Reason: err.Error(), Misconfigured: true}
-		case ctx.Err() != nil:
-			return relay.Obstacle{Cause: status.CauseStarting,
-				Reason: "the checks of this standby timed out and are being repeated"}
-		}
-		store.last.Store(stored)
-		return obstacleOf(report)
+	switch {
+	case polls: // the progress is in the tables
+		s.SharedStore, s.WithoutCheckpoint = true, standby.Continues
+	case start.MaySkipRows(cfg):
+		s.WithoutCheckpoint = standby.Skips
+	case publishes: // rows that are printed again deserve no warning
+		s.WithoutCheckpoint = standby.Repeats
 	}
-	o.CheckInterval = standbyInterval
-	o.Wiring.StoreInKafka = cfg.Checkpoint.Store == config.StoreKafka
-	if cfg.Checkpoint.Store == config.StoreMySQL {
-		o.Wiring.Peeked = store.lastSave
+
+	if publishes {
+		s.Checker = &standbyChecker{prober: newProber(cfg, a.rules, store), flags: a.flags, polling: polling}
 	}
-	if cfg.Source.Polls() {
-		return
+	return s
+}
+
+// standbyChecker implements standby.Checker.
+type standbyChecker struct {
+	*prober
+
+	flags    setup.RunOptions
+	polling  *pollSource // nil in binlog mode
+	compared bool        // whether the poller's settings have been compared with those of the leader
+}
+
+func (c *standbyChecker) Probe(ctx context.Context, leads bool) error {
+	err := c.probe(ctx, leads)
+	if err == nil && c.polling != nil && !c.compared {
+		c.compared = poll.WarnOfOtherLeader(ctx, c.polling.options)
 	}
-	o.Wiring.PeekStore = func(ctx context.Context) error {
-		_, err := store.read(ctx)
-		return err
+	return err
+}
+
+// Check runs the tests of the check command.
+func (c *standbyChecker) Check(ctx context.Context) standby.Obstacle {
+	report, stored, err := check.Requirements(ctx, c.cfg, c.flags)
+	switch {
+	case err != nil:
+		return standby.Obstacle{Cause: status.CauseConfig, Reason: err.Error(), Misconfigured: true}
+	case ctx.Err() != nil:
+		return standby.Obstacle{Cause: status.CauseStarting,
+			Reason: "the checks of this standby timed out and are being repeated"}
 	}
-	o.PeekTables = func(ctx context.Context) (_ []string, err error) {
-		c := store.last.Load()
-		// The probe does not read the Kafka store, but a warning must end once the leader has dropped the table too.
-		warns := c != nil && slices.ContainsFunc(c.Tables, func(t string) bool { return !router.Watches(o.Tables, t) })
-		if warns {
-			c, err = store.read(ctx)
-		}
-		if c == nil {
-			return nil, err
-		}
-		return c.Tables, nil
-	}
+	c.store.last.Store(stored)
+	return obstacleOf(report)
 }
 
 // obstacleOf returns what a report means for a standby.
-func obstacleOf(report *preflight.Report) relay.Obstacle {
+func obstacleOf(report *preflight.Report) standby.Obstacle {
 	item := report.Obstacle()
 	if item == nil {
-		return relay.Obstacle{}
+		return standby.Obstacle{}
 	}
-	found := relay.Obstacle{
+	found := standby.Obstacle{
 		Reason:        quote.Terminal("this instance could not publish: " + describeItem(item)),
 		Misconfigured: item.Effect == preflight.Blocks,
 		Problem: &problem.Problem{

@@ -18,7 +18,7 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/testkit/sandbox"
-	"outbox-relay/internal/wiring"
+	"outbox-relay/relay/standby"
 	"outbox-relay/router"
 )
 
@@ -66,7 +66,7 @@ func TestAProbeFailsOnlyIfALostBrokerIsNeeded(t *testing.T) {
 					p.watch.Renew(t.Context())
 				}
 				err = p.probeKafka(t.Context(), leads)
-				named := errors.As(err, new(wiring.SomeBrokersError)) && strings.Contains(err.Error(), brokers[1])
+				named := errors.As(err, new(standby.SomeBrokersError)) && strings.Contains(err.Error(), brokers[1])
 				if named != c.needed || !c.needed && err != nil {
 					t.Errorf("got %v", err)
 				}
@@ -158,7 +158,7 @@ func TestAStandbyFindsTheLeaderOfANewTopicBetweenLogins(t *testing.T) {
 	sandbox.Require(t, cluster.CreateTopic("outbox.event.refund", 1, nil))
 	sandbox.Require(t, cluster.MoveTopicPartition("outbox.event.refund", 0, 1))
 	poll := func() error { return p.probeKafka(t.Context(), false) }
-	sandbox.Eventually(t, "the probe fails", func() bool { return errors.As(poll(), new(wiring.SomeBrokersError)) })
+	sandbox.Eventually(t, "the probe fails", func() bool { return errors.As(poll(), new(standby.SomeBrokersError)) })
 
 	sandbox.Require(t, cluster.MoveTopicPartition("outbox.event.refund", 0, 0))
 	sandbox.Require(t, poll())
@@ -188,7 +188,7 @@ func TestAStandbyNoticesAtItsNextLoginThatItHasLostWrite(t *testing.T) {
 	sandbox.Require(t, p.probeKafka(t.Context(), false))
 
 	err = p.probeKafka(t.Context(), true)
-	if denial, ok := errors.AsType[wiring.DeniedError](err); !ok || denial.TestedEvery != 45*time.Second {
+	if denial, ok := errors.AsType[standby.DeniedError](err); !ok || denial.TestedEvery != 45*time.Second {
 		t.Errorf("got %#v", err)
 	}
 }
@@ -207,7 +207,7 @@ tables: [{table: shop.outbox, key: "{id}", value: "{payload}", %s}]
 	rules, err := router.New(setup.Routes(cfg))
 	sandbox.Require(t, err)
 
-	p := newProber(cfg, rules, &storeWatch{cfg: cfg}, func() bool { return false })
+	p := newProber(cfg, rules, &storeWatch{cfg: cfg})
 	t.Cleanup(func() { p.watch.Renew(t.Context()) })
 	return p
 }

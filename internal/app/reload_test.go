@@ -89,7 +89,7 @@ func TestTheStatusIsIncompleteUntilAReloadHasItsResult(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			o.Wiring.DeadLetters = nil // their count needs Kafka, and the status would be incomplete without the count
+			o.Target.DeadLetters = nil // their count needs Kafka, and the status would be incomplete without the count
 			if runner.relay, err = relay.New(o); err != nil {
 				t.Fatal(err)
 			}

@@ -11,7 +11,6 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"outbox-relay/checkpoint"
 	"outbox-relay/config"
 	"outbox-relay/internal/app/inspect"
 	"outbox-relay/internal/app/setup"
@@ -60,7 +59,6 @@ func (r *Runner) Open(reg prometheus.Registerer) error {
 	defer r.mu.Unlock()
 
 	r.metrics = &relay.Registrations{Registerer: reg}
-	r.flags.Store = new(checkpoint.Store)
 	return r.openLocked()
 }
 
@@ -76,9 +74,8 @@ func (r *Runner) openLocked() error {
 		return err
 	}
 	o.Previous = r.relay
-	r.wireRenamesLocked(&o)
-	r.wireTableCountLocked(&o)
-	r.wireTableChecksLocked(&o)
+	o.Watchers = slices.Concat(o.Watchers, r.countTablesLocked(), r.checkTablesLocked(),
+		r.followRenamesLocked(o.Target.RuleHistory))
 
 	next, err := relay.New(o)
 	if err == nil {

@@ -3,10 +3,12 @@ package app
 import (
 	"context"
 	"slices"
+	"sync/atomic"
 	"time"
 
-	"outbox-relay/checkpoint"
+	"outbox-relay/config"
 	"outbox-relay/internal/app/check"
+	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/app/start"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/backoff"
@@ -25,47 +27,50 @@ const (
 	tableCheckInterval = 5 * time.Second
 )
 
-// wireTableChecksLocked lets a relay without a configuration file check its tables.
-func (r *Runner) wireTableChecksLocked(o *relay.Options) {
-	cfg, flags, review := r.cfg, r.flags, o.Review
-	if !start.WithoutFile(cfg) {
+// checkTablesLocked returns the watcher with which a relay without a configuration file checks its tables.
+func (r *Runner) checkTablesLocked() []relay.Watcher {
+	if !start.WithoutFile(r.cfg) {
+		return nil
+	}
+	return []relay.Watcher{&tableCheck{cfg: r.cfg, flags: r.flags, misfits: &r.misfits}}
+}
+
+// tableCheck is a relay.Watcher. Runner.Status lists its problems, because they may replace the steps of a halt.
+type tableCheck struct {
+	relay.BaseWatcher
+
+	cfg     *config.Config
+	flags   setup.RunOptions
+	misfits *atomic.Pointer[[]problem.Problem]
+	settled bool // every table exists and fits; Prepare and Run never overlap, so this needs no lock
+}
+
+func (c *tableCheck) Run(ctx context.Context) {
+	for !c.settled && backoff.Sleep(ctx, tableCheckInterval) == nil {
+		c.Prepare(ctx)
+	}
+}
+
+// Prepare checks the tables once, so that the status never says that all is well before it has a result.
+func (c *tableCheck) Prepare(ctx context.Context) {
+	if c.settled {
 		return
 	}
 
-	// A session's review and its monitor never run at the same time, so this needs no lock.
-	settled := false // every table exists and fits
-	checkTables := func(ctx context.Context) {
-		ctx, cancel := context.WithTimeout(ctx, tableCheckTimeout)
-		defer cancel()
-		found, complete, err := check.Misfits(ctx, cfg)
-		if err != nil { // the last result stands, and the source reports an outage
-			return
-		}
-
-		for i, p := range found {
-			p.Code, p.Reason, p.Subject = problem.RuleWarning, reasonColumns, p.What
-			p.Steps = flags.CompleteSteps(p.Steps)
-			found[i] = p.Following([]problem.Code{problem.TableFailing}, "")
-		}
-		r.misfits.Store(&found)
-		settled = complete && len(found) == 0
+	ctx, cancel := context.WithTimeout(ctx, tableCheckTimeout)
+	defer cancel()
+	found, complete, err := check.Misfits(ctx, c.cfg)
+	if err != nil { // the last result stands, and the source reports an outage
+		return
 	}
 
-	// The first check precedes the session, so that the status never says that all is well before it has a result.
-	o.Review = func(ctx context.Context, c *checkpoint.Checkpoint, first bool) *problem.Problem {
-		if !settled {
-			checkTables(ctx)
-		}
-		if review == nil {
-			return nil
-		}
-		return review(ctx, c, first)
+	for i, p := range found {
+		p.Code, p.Reason, p.Subject = problem.RuleWarning, reasonColumns, p.What
+		p.Steps = c.flags.CompleteSteps(p.Steps)
+		found[i] = p.Following([]problem.Code{problem.TableFailing}, "")
 	}
-	addMonitor(o, func(ctx context.Context) {
-		for !settled && backoff.Sleep(ctx, tableCheckInterval) == nil {
-			checkTables(ctx)
-		}
-	})
+	c.misfits.Store(&found)
+	c.settled = complete && len(found) == 0
 }
 
 // reasonColumns is the reason of a table that does not fit its rule, and of the halt at a row of such a table.

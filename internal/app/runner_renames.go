@@ -14,53 +14,69 @@ import (
 	"outbox-relay/relay"
 )
 
-// wireRenamesLocked lets the relay follow renamed tables. A rule may already have a table's new name while the relay
-// has not reached the rename yet. The relay then runs with the old name, and is replaced once it has passed the rename.
-func (r *Runner) wireRenamesLocked(o *relay.Options) {
-	if o.RuleHistory == nil {
-		return
+// renameFollower lets one relay follow renamed tables. A rule may already have a table's new name while the relay has
+// not reached the rename yet. The relay then runs with the old name, and is replaced once it has passed the rename.
+type renameFollower struct {
+	relay.BaseWatcher
+
+	runner  *Runner
+	cfg     *config.Config
+	awaited inspect.NewNames
+}
+
+// followRenamesLocked connects a renameFollower to history, which is nil in a run that only prints. Poll mode has no
+// binlog in which to see a rename, so there it also returns the follower as a watcher.
+func (r *Runner) followRenamesLocked(history *rulehistory.Options) []relay.Watcher {
+	if history == nil {
+		return nil
 	}
 
-	cfg, awaited := r.cfg, r.awaited
-	o.RuleHistory.FollowRenames = func(ctx context.Context, c *checkpoint.Checkpoint) error {
-		plan := inspect.PlanRenames(ctx, cfg, c, awaited)
-		if ctx.Err() == nil && !maps.Equal(plan.Awaited(), awaited) {
-			// This relay was created with the wrong names, so its session must not start. Wait until the relay is stopped.
-			r.replaceForRenames(cfg, plan.Awaited())
-			<-ctx.Done()
-		}
-		if ctx.Err() != nil {
-			return ctx.Err()
-		}
-		for from, to := range awaited {
-			r.log.Info("publishing a table until it is renamed", "from", from.String(), "to", to.String())
-		}
-		return plan.BeforeCheckpoint.Follow(ctx, cfg, c, r.log)
+	f := renameFollower{runner: r, cfg: r.cfg, awaited: r.awaited}
+	history.FollowRenames = f.follow
+	if len(f.awaited) == 0 {
+		return nil
 	}
 
-	if len(awaited) == 0 {
-		return
+	history.Awaited, history.Passed = f.awaited, f.passed
+	if !f.cfg.Source.Polls() {
+		return nil
 	}
-	o.RuleHistory.Awaited = awaited
-	o.RuleHistory.Passed = func(known rulehistory.Renames, c *checkpoint.Checkpoint) {
-		for from, to := range awaited {
-			if i := known.Waiting(from, to); i >= 0 && known.Tables[i].Within(c.GTIDSet) {
-				r.replaceForRenames(cfg, nil)
-			}
+	return []relay.Watcher{f}
+}
+
+// follow implements rulehistory.Options.FollowRenames.
+func (f renameFollower) follow(ctx context.Context, c *checkpoint.Checkpoint) error {
+	plan := inspect.PlanRenames(ctx, f.cfg, c, f.awaited)
+	if ctx.Err() == nil && !maps.Equal(plan.Awaited(), f.awaited) {
+		// This relay was created with the wrong names, so its session must not start. Wait until the relay is stopped.
+		f.runner.replaceForRenames(f.cfg, plan.Awaited())
+		<-ctx.Done()
+	}
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+
+	for from, to := range f.awaited {
+		f.runner.log.Info("publishing a table until it is renamed", "from", from.String(), "to", to.String())
+	}
+	return plan.BeforeCheckpoint.Follow(ctx, f.cfg, c, f.runner.log)
+}
+
+// passed implements rulehistory.Options.Passed.
+func (f renameFollower) passed(known rulehistory.Renames, c *checkpoint.Checkpoint) {
+	for from, to := range f.awaited {
+		if i := known.Waiting(from, to); i >= 0 && known.Tables[i].Within(c.GTIDSet) {
+			f.runner.replaceForRenames(f.cfg, nil)
 		}
-	}
-	if cfg.Source.Polls() {
-		// Poll mode has no binlog in which to see the rename.
-		addMonitor(o, func(ctx context.Context) { r.pollForRename(ctx, cfg, awaited) })
 	}
 }
 
-// pollForRename replaces the relay once a table has its new name.
-func (r *Runner) pollForRename(ctx context.Context, cfg *config.Config, awaited inspect.NewNames) {
+// Run replaces the relay once a table has its new name.
+func (f renameFollower) Run(ctx context.Context) {
 	for backoff.Sleep(ctx, inspect.RenameInterval) == nil {
-		for _, to := range awaited {
-			if !inspect.IsUnreadable(ctx, cfg, to) {
-				r.replaceForRenames(cfg, nil)
+		for _, to := range f.awaited {
+			if !inspect.IsUnreadable(ctx, f.cfg, to) {
+				f.runner.replaceForRenames(f.cfg, nil)
 			}
 		}
 	}

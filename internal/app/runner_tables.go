@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"outbox-relay/config"
@@ -21,28 +22,37 @@ const (
 	countInterval, countRetry = 10 * time.Minute, 30 * time.Second
 )
 
-// wireTableCountLocked keeps r.tableCount up to date. Only rules with a pattern need to ask the server.
-func (r *Runner) wireTableCountLocked(o *relay.Options) {
-	cfg, names := r.cfg, setup.NamesOf(r.cfg)
-	r.tableCount.Store(int64(len(names)))
+// countTablesLocked sets r.tableCount. If a rule has a pattern, it returns the watcher that asks the server for the
+// real number.
+func (r *Runner) countTablesLocked() []relay.Watcher {
+	r.tableCount.Store(int64(len(setup.NamesOf(r.cfg))))
 
 	isPattern := func(t config.Table) bool {
 		return router.TableName{Schema: t.Table.Schema, Name: t.Table.Table}.IsPattern()
 	}
-	if !slices.ContainsFunc(cfg.Tables, isPattern) {
-		return
+	if !slices.ContainsFunc(r.cfg.Tables, isPattern) {
+		return nil
 	}
+	return []relay.Watcher{tableCounter{cfg: r.cfg, count: &r.tableCount}}
+}
 
-	addMonitor(o, func(ctx context.Context) {
-		for wait := time.Duration(0); backoff.Sleep(ctx, wait) == nil; {
-			wait = countRetry
-			// An error is ignored here, because the checks of the source report it.
-			if tables, err := setup.TablesNow(ctx, cfg, setup.Login(cfg), names); err == nil {
-				r.tableCount.Store(int64(len(tables)))
-				wait = countInterval
-			}
+// tableCounter is a relay.Watcher that counts the tables which the rules match.
+type tableCounter struct {
+	relay.BaseWatcher
+
+	cfg   *config.Config
+	count *atomic.Int64
+}
+
+func (c tableCounter) Run(ctx context.Context) {
+	for wait := time.Duration(0); backoff.Sleep(ctx, wait) == nil; {
+		wait = countRetry
+		// An error is ignored here, because the checks of the source report it.
+		if tables, err := setup.TablesNow(ctx, c.cfg, setup.Login(c.cfg), setup.NamesOf(c.cfg)); err == nil {
+			c.count.Store(int64(len(tables)))
+			wait = countInterval
 		}
-	})
+	}
 }
 
 // tooManyTables returns a problem if the rules match more tables than one relay is made for.

@@ -7,26 +7,12 @@ import (
 	"log/slog"
 	"time"
 
-	"outbox-relay/binlog/gtid"
 	"outbox-relay/config"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/status"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/relay"
 )
-
-// skipCommand returns a function that adds the flags with which a skip command reaches this run.
-func skipCommand(f setup.RunOptions, exitsOnHalt bool) func(string) string {
-	return func(command string) string {
-		if f.DryRun {
-			return "" // there is no checkpoint to store a skip in
-		}
-		if exitsOnHalt {
-			command += " --stopped"
-		}
-		return f.CompleteAdvice(command)
-	}
-}
 
 // skipPatience is how long SkipStopped waits for a relay that makes no progress.
 const skipPatience = time.Minute
@@ -40,10 +26,15 @@ func SkipStopped(
 	if err != nil {
 		return "", err
 	}
-	o.ExitOnHalt, o.Probe, o.SkipCommand = false, nil, skipCommand(f, true)
-	o.FirstPosition = func(context.Context) (*gtid.Set, error) {
-		return nil, fmt.Errorf("nothing was skipped: there is no checkpoint at %s", setup.StoreLocation(f.Identity(cfg)))
+	o.ExitOnHalt, o.Commands.Stopped, o.Standby.Checker = false, true, nil
+	refusal := noFirstStart{setup.StoreLocation(f.Identity(cfg))}
+	switch source := o.Source.(type) {
+	case *binlogSource:
+		o.Source = storedBinlogSource{source, refusal}
+	case *pollSource:
+		o.Source = storedPollSource{source, refusal}
 	}
+
 	r, err := relay.New(o)
 	if err != nil {
 		return "", err
@@ -57,6 +48,28 @@ func SkipStopped(
 	defer cancel()
 	return r.Skip(storing, position, relay.SkipOptions{DeadLetter: deadLetter})
 }
+
+// noFirstStart refuses to start without a checkpoint, because no halt can be skipped then.
+type noFirstStart struct{ location string }
+
+func (n noFirstStart) refuse() (relay.First, error) {
+	return relay.First{}, fmt.Errorf("nothing was skipped: there is no checkpoint at %s", n.location)
+}
+
+// storedBinlogSource and storedPollSource start only from a stored checkpoint.
+type (
+	storedBinlogSource struct {
+		*binlogSource
+		noFirstStart
+	}
+	storedPollSource struct {
+		*pollSource
+		noFirstStart
+	}
+)
+
+func (s storedBinlogSource) First(context.Context) (relay.First, error) { return s.refuse() }
+func (s storedPollSource) First(context.Context) (relay.First, error)   { return s.refuse() }
 
 // awaitHalt returns nil once r has halted, or an error that says why it will not.
 func awaitHalt(ctx context.Context, r *relay.Relay) error {

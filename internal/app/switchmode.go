@@ -9,8 +9,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
@@ -226,12 +224,6 @@ func (s ModeSwitch) catchUp(ctx context.Context, cfg *config.Config) (poller *po
 	if err != nil {
 		return nil, err
 	}
-	if open := o.OpenPoller; open != nil {
-		o.OpenPoller = func(hooks poll.Hooks, reg prometheus.Registerer) (_ *poll.Poller, err error) {
-			poller, err = open(hooks, reg)
-			return poller, err
-		}
-	}
 	r, err := relay.New(o)
 	if err != nil {
 		return nil, err
@@ -239,6 +231,9 @@ func (s ModeSwitch) catchUp(ctx context.Context, cfg *config.Config) (poller *po
 	if err = r.Run(ctx); errors.Is(err, relay.ErrActive) {
 		// Not wrapped, because ErrActive is printed with advice on a flag of run.
 		err = errors.New("another relay of this name is active; stop all its instances first")
+	}
+	if source, polls := o.Source.(*pollSource); polls {
+		poller = source.poller
 	}
 	return poller, cmp.Or(err, ctx.Err())
 }

@@ -19,3 +19,17 @@ const (
 	// DeadLetter publishes as much of the record as possible to another topic.
 	DeadLetter
 )
+
+// Policies holds the policy of every rule. With the zero value, every poison row halts the relay.
+type Policies struct {
+	ByRule  []Policy // in the order of the router's rules
+	Default Policy   // for a row without a rule
+}
+
+// Of returns the policy of the rule with that index, which may be router.NoRule.
+func (p *Policies) Of(rule int) Policy {
+	if rule >= 0 && rule < len(p.ByRule) {
+		return p.ByRule[rule]
+	}
+	return p.Default
+}

@@ -18,7 +18,7 @@ import (
 	"outbox-relay/router"
 )
 
-// Gaps implements wiring.Gaps for one source. This file has the facts that gaps.Account needs, and gaps_examine.go
+// Gaps implements relay.Gaps for one source. This file has the facts that gaps.Account needs, and gaps_examine.go
 // examines the gaps.
 type Gaps struct {
 	Config *config.Config

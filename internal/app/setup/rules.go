@@ -101,14 +101,16 @@ func RuleFaults(cfg *config.Config) []config.Fault {
 	return out
 }
 
-// PoisonPolicy is the policy of a rule, or the general one.
-func PoisonPolicy(cfg *config.Config, rule int) poison.Policy {
-	p := PoisonOfRule(cfg, rule)
+// PoisonPolicies returns the poison policies of all rules.
+func PoisonPolicies(cfg *config.Config) poison.Policies {
 	actions := map[string]poison.Action{
-		config.PolicyHalt: poison.Halt, config.PolicySkip: poison.Skip,
-		config.PolicyDeadLetter: poison.DeadLetter,
+		config.PolicyHalt: poison.Halt, config.PolicySkip: poison.Skip, config.PolicyDeadLetter: poison.DeadLetter,
 	}
-	return poison.Policy{Action: actions[p.Policy], Topic: p.Topic}
+	all := poison.Policies{Default: poison.Policy{Action: actions[cfg.Poison.Policy], Topic: cfg.Poison.Topic}}
+	for _, t := range cfg.Tables {
+		all.ByRule = append(all.ByRule, poison.Policy{Action: actions[t.Poison.Policy], Topic: t.Poison.Topic})
+	}
+	return all
 }
 
 // PoisonOfRule returns the poison settings of the rule with that index, or the global ones if there is no such rule.

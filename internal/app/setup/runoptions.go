@@ -43,9 +43,8 @@ type RunOptions struct {
 	Running *atomic.Pointer[[]*config.Config]
 
 	// The running process sets these.
-	Store  *checkpoint.Store // the open store, which outlives a reload; nil if there are no reloads
-	Member *lease.Member     // the lease among those of the process; may be nil
-	Audits *audit.Group      // nil with one source
+	Member *lease.Member // the lease among those of the process; may be nil
+	Audits *audit.Group  // nil with one source
 
 	Tracer *tracing.Tracer // set by StartTracing; may be nil
 }
@@ -74,9 +73,12 @@ func (f RunOptions) CheckStart(cfg *config.Config) error {
 
 // CompleteAdvice adds the flags that select this run to one whole command.
 func (f RunOptions) CompleteAdvice(command string) string {
-	return problem.Flags{
-		Config: f.Flags, Source: f.Source, Stdout: f.Sink == SinkStdout, DryRun: f.DryRun,
-	}.Complete(command)
+	return f.CommandFlags().Complete(command)
+}
+
+// CommandFlags returns the flags that select this run.
+func (f RunOptions) CommandFlags() problem.Flags {
+	return problem.Flags{Config: f.Flags, Source: f.Source, Stdout: f.Sink == SinkStdout, DryRun: f.DryRun}
 }
 
 // CompleteSteps adds the flags that select this run to the commands of steps. A relay without a configuration file has

@@ -10,7 +10,6 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/checkpoint"
 	"outbox-relay/config"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/support/timearg"
@@ -55,16 +54,9 @@ func movesWithClock(start string) bool {
 	return err == nil && !today.Equal(tomorrow)
 }
 
-// PeekCheckpoint returns relay.Options.PeekCheckpoint. It is nil if source.start repeats the binlog.
-func PeekCheckpoint(cfg *config.Config, f setup.RunOptions) func(context.Context) error {
-	if s := cfg.Source.Start; s != "" && s != config.StartLatest && s != config.StartSnapshot && !movesWithClock(s) {
-		return nil
-	}
-	return func(ctx context.Context) error {
-		_, err := setup.ReadCheckpoint(ctx, f.Identity(cfg))
-		if f.Sink == setup.SinkStdout && errors.Is(err, checkpoint.ErrNotFound) {
-			_, err = setup.ReadCheckpoint(ctx, cfg)
-		}
-		return err
-	}
+// MaySkipRows reports whether applying source.start at a later time, as at a takeover without a checkpoint, can skip
+// rows. Otherwise it reads the binlog again from a fixed position.
+func MaySkipRows(cfg *config.Config) bool {
+	s := cfg.Source.Start
+	return s == "" || s == config.StartLatest || s == config.StartSnapshot || movesWithClock(s)
 }

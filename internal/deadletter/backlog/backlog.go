@@ -172,8 +172,7 @@ func (b *Backlog) Collect(ch chan<- prometheus.Metric) {
 	}
 }
 
-// Added tells the Backlog that the relay is about to write a dead letter to topic, so that Run counts again soon. It
-// implements relay.DeadLetterBacklog.
+// Added tells the Backlog that the relay is about to write a dead letter to topic, so that Run counts again soon.
 func (b *Backlog) Added(topic string) {
 	b.lastAddedTopic.Store(&topic)
 	b.lastAddedAt.Store(time.Now().UnixNano())

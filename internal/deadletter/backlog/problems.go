@@ -20,7 +20,7 @@ import (
 // maxExamples is how many dead letters a problem lists in its description.
 const maxExamples = 5
 
-// Problems returns the current problems. It implements relay.DeadLetterBacklog.
+// Problems returns the current problems.
 func (b *Backlog) Problems() []problem.Problem {
 	if !b.accessDenied.Load() {
 		return b.pendingProblems()

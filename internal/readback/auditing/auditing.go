@@ -56,4 +56,8 @@ type Auditor interface {
 	// Skipped tells the audit of a row that was left out on purpose. Call it before a checkpoint can pass that row.
 	Skipped(position string)
 	Status() status.Audit
+	// DismissUnknown ends the warning about rows that could not be verified if it has that id, and reports whether it had.
+	DismissUnknown(id string) bool
+	// LossDismissed ends that warning for the rows that are part of l.
+	LossDismissed(l loss.Loss)
 }

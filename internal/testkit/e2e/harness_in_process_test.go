@@ -23,6 +23,7 @@ import (
 	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
+	"outbox-relay/internal/testkit/scripted"
 	"outbox-relay/relay"
 	"outbox-relay/router"
 )
@@ -85,9 +86,7 @@ func (p *inprocess) start(t *testing.T) *running {
 		drain = 4 * time.Second
 	}
 	spool := t.TempDir()
-	r, err := relay.New(relay.Options{
-		Name: p.site.Name, Instance: "in process", Tables: tables, Router: routes, OpenStore: openStore,
-		Lease:         lease.New(lease.Options{Login: login, Addresses: []string{p.source}, Name: p.site.Name, Logger: log}),
+	source := &scripted.Source{
 		FirstPosition: func(context.Context) (*gtid.Set, error) { return first, nil },
 		OpenSource: func(start *gtid.Set, hooks binlog.Hooks, reg prometheus.Registerer) (binlog.TransactionReader, error) {
 			return binlog.New(binlog.Options{
@@ -98,7 +97,11 @@ func (p *inprocess) start(t *testing.T) *running {
 				SpoolDir: spool, SpoolLimit: 1 << 30, Columns: hooks.Columns, Place: hooks.Place, BeforeWait: hooks.BeforeWait, Allowed: hooks.Allowed, Logger: log, Registerer: reg,
 			})
 		},
-		OpenSink:     p.openSink(t, log),
+	}
+	r, err := relay.New(relay.Options{
+		Name: p.site.Name, Instance: "in process", Tables: tables, Router: routes, Source: source,
+		Target:       relay.Target{Output: &scripted.Output{Store: openStore, Sink: p.openSink(t, log)}},
+		Lease:        lease.New(lease.Options{Login: login, Addresses: []string{p.source}, Name: p.site.Name, Logger: log}),
 		SaveInterval: saveInterval, Heartbeat: time.Second, DrainTimeout: drain, MaxInFlight: 10_000, Logger: log,
 	})
 	if err != nil {

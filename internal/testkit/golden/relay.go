@@ -24,7 +24,9 @@ import (
 	"outbox-relay/internal/sink"
 	"outbox-relay/internal/status"
 	"outbox-relay/internal/support/backoff"
+	"outbox-relay/internal/testkit/scripted"
 	"outbox-relay/relay"
+	"outbox-relay/relay/standby"
 	"outbox-relay/router"
 )
 
@@ -42,10 +44,11 @@ const (
 // Began is when the trouble of every sample begins. The relay has been healthy for a minute by then.
 var Began = time.Date(2027, time.January, 3, 0, 39, 10, 0, time.UTC)
 
-// Trouble describes what a relay meets. Options, Lease, Stored and LoadErr apply from the relay's start, and the other
-// fields from [Began] on.
+// Trouble describes what a relay meets. Options, MySQL, Lease, Stored and LoadErr apply from the relay's start, and the
+// other fields from [Began] on.
 type Trouble struct {
 	Options relay.Options
+	MySQL   *scripted.Source // Options.Source
 	Lease   lease.State
 	Stored  *checkpoint.Checkpoint
 	LoadErr error
@@ -146,22 +149,25 @@ func newFakes(t *testing.T) *fakes {
 		Name: "orders", GTIDSet: Transactions(1, 5000), Tables: []string{Table}, Time: time.Now(), FencingToken: 1,
 		SourceUUID: UUID, BinlogFile: "binlog.000042", BinlogPosition: 81_920,
 	}
-	f.Options = relay.Options{
-		Name: "orders", Instance: "relay-0", Tables: []string{Table}, Router: routes, SinkType: "kafka", SharedStore: true,
-		SaveInterval: time.Second, Heartbeat: 5 * time.Second, DrainTimeout: time.Second, MaxInFlight: 100,
-		Lease: fakeLease{f}, DeadLetters: extraProblems{f},
-
-		OpenStore:     func() (checkpoint.Store, error) { return store{f}, nil },
-		FirstPosition: func(context.Context) (*gtid.Set, error) { return new(gtid.Set), nil },
+	f.MySQL = &scripted.Source{
 		OpenSource: func(*gtid.Set, binlog.Hooks, prometheus.Registerer) (binlog.TransactionReader, error) {
 			return source{f}, nil
 		},
-		OpenSink: func(hooks sink.Hooks, _ prometheus.Registerer) (sink.Sink, error) {
-			return scriptedSink{f: f, hooks: hooks}, nil
-		},
-		Distance: func(context.Context, mysqlconn.Login, binlog.Place) (binlog.Kept, error) {
+		Kept: func(context.Context, mysqlconn.Login, binlog.Place) (binlog.Kept, error) {
 			return binlog.Kept{Retention: 30 * 24 * time.Hour, Before: 5 << 30}, nil
 		},
+	}
+	output := &scripted.Output{
+		Store: func() (checkpoint.Store, error) { return store{f}, nil },
+		Sink: func(hooks sink.Hooks, _ prometheus.Registerer) (sink.Sink, error) {
+			return scriptedSink{f: f, hooks: hooks}, nil
+		},
+	}
+	f.Options = relay.Options{
+		Name: "orders", Instance: "relay-0", Tables: []string{Table}, Router: routes,
+		SaveInterval: time.Second, Heartbeat: 5 * time.Second, DrainTimeout: time.Second, MaxInFlight: 100,
+		Source: f.MySQL, Target: relay.Target{Output: output, Type: "kafka"},
+		Lease: fakeLease{f}, Standby: standby.Setup{SharedStore: true}, Watchers: []relay.Watcher{extraProblems{f: f}},
 	}
 	return f
 }
@@ -276,11 +282,21 @@ func (i isolator) Stalls() []sink.StalledTopic {
 	return nil
 }
 
-// extraProblems uses the relay's hook for dead letters to add problems of any code.
-type extraProblems struct{ f *fakes }
+// extraProblems is a watcher that adds problems of any code to the status of an active relay.
+type extraProblems struct {
+	relay.BaseWatcher
 
-func (extraProblems) Added(string)                  {}
-func (e extraProblems) Problems() []problem.Problem { return e.f.Problems }
+	f *fakes
+}
+
+func (extraProblems) Run(context.Context) {}
+
+func (e extraProblems) Report(st *status.Status) (found relay.Findings) {
+	if st.Role == status.RoleActive {
+		found.Problems = e.f.Problems
+	}
+	return found
+}
 
 func (source) Servers(*gtid.Set) (json.RawMessage, error) { return nil, nil }
 

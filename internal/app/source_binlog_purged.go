@@ -11,14 +11,14 @@ import (
 	"outbox-relay/internal/mysql/mysqlconn"
 )
 
-// purgeWatch implements relay.Options.Purged. It is safe for concurrent use.
+// purgeWatch implements relay.Retention.Purged. It is safe for concurrent use.
 type purgeWatch struct {
 	// lastIntact is the last GTID set, as a string, that was read from the binlog backup without finding a gap. That set
 	// is not read again.
 	lastIntact atomic.Value
 }
 
-func (w *purgeWatch) purged(ctx context.Context, l mysqlconn.Login, from *gtid.Set) (*gtid.Set, error) {
+func (w *purgeWatch) Purged(ctx context.Context, l mysqlconn.Login, from *gtid.Set) (*gtid.Set, error) {
 	s, err := binlog.Inspect(ctx, l)
 	if err != nil {
 		return nil, err

@@ -5,37 +5,33 @@ import (
 	"errors"
 
 	"outbox-relay/binlog"
-	"outbox-relay/config"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/servercheck"
 )
 
-// headroomFinder implements relay.Options.Distance.
-type headroomFinder struct{ cfg *config.Config }
-
 var errOtherServer = errors.New("the checkpoint's position belongs to another server")
 
-// find asks server, or without one, the configured server to which the place belongs. After a failover or a purge, and
-// for a first checkpoint, no server has that place. The binlog that the relay needs expires all the same, so find then
-// returns only the retention of the first server that responds.
-func (f headroomFinder) find(ctx context.Context, server mysqlconn.Login, at binlog.Place) (binlog.Kept, error) {
+// Distance asks server, or without one, the configured server to which the place belongs. After a failover or a purge,
+// and for a first checkpoint, no server has that place. The binlog that the relay needs expires all the same, so
+// Distance then returns only the retention of the first server that responds.
+func (s *binlogSource) Distance(ctx context.Context, server mysqlconn.Login, at binlog.Place) (binlog.Kept, error) {
 	if server.Address != "" {
 		return binlog.Distance(ctx, server, at.File, at.Position)
 	}
 
 	var kept binlog.Kept
 	var retentions []servercheck.Retention
-	err := setup.OnSource(ctx, f.cfg, func(c *binlog.Conn) error {
+	err := setup.OnSource(ctx, s.cfg, func(c *binlog.Conn) error {
 		if retention, err := servercheck.ReadRetention(servercheck.On(c.Conn)); err == nil {
 			retentions = append(retentions, retention)
 		}
 
-		s, err := c.Server(c.Login().Address)
+		found, err := c.Server(c.Login().Address)
 		if err != nil {
 			return err
 		}
-		if s.UUID != at.Server {
+		if found.UUID != at.Server {
 			return errOtherServer
 		}
 		kept, err = c.Kept(ctx, c.Login(), at.File, at.Position)

@@ -40,14 +40,14 @@ func TestTheHeadroomIsFoundWithoutTheReadersLogin(t *testing.T) {
 		"a purged position":         {binlog.Place{Server: server.UUID, File: "gone.000001", Position: 4}, -1},
 		"a first checkpoint":        {binlog.Place{}, -1},
 	} {
-		kept, err := headroomFinder{cfg}.find(t.Context(), mysqlconn.Login{}, c.at)
+		kept, err := (&binlogSource{cfg: cfg}).Distance(t.Context(), mysqlconn.Login{}, c.at)
 		if err != nil || kept.Before != c.before || int64(kept.Retention.Seconds()) != retention {
 			t.Errorf("%s: got %+v, %v", name, kept, err)
 		}
 	}
 
 	cfg.Source.Addresses = []string{down.Addr()}
-	if kept, err := (headroomFinder{cfg}).find(t.Context(), mysqlconn.Login{}, binlog.Place{}); err == nil {
+	if kept, err := (&binlogSource{cfg: cfg}).Distance(t.Context(), mysqlconn.Login{}, binlog.Place{}); err == nil {
 		t.Errorf("without a server, got %+v", kept)
 	}
 }

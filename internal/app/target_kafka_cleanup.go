@@ -16,22 +16,25 @@ import (
 	"outbox-relay/relay"
 )
 
-// wireMarking sets Options.AfterPublish if a table needs it. Only a run that publishes to Kafka may call it.
-func wireMarking(o *relay.Options, cfg *config.Config) {
+// marking returns the options of after_publish, or nil if no table needs it.
+func (a assembly) marking() *afterpublish.Options {
+	cfg := a.cfg
 	rules := setup.MarkRules(cfg)
 	if !setup.WritesRows(rules) {
-		return
+		return nil
 	}
-	o.AfterPublish = &afterpublish.Options{
+
+	o := &afterpublish.Options{
 		Rules: rules, Primary: setup.PrimaryOf(cfg), RowLimit: int64(cfg.Limits.Row),
-		Metrics: afterpublish.NewMetrics(o.Registerer), Logger: o.Logger,
+		Metrics: afterpublish.NewMetrics(a.reg), Logger: a.log,
 		ReadHistory: setup.EarlierMarkRules, Routes: new(setup.Routes(cfg)),
 		Grants: setup.DeniedGrants(cfg), Topics: &setup.ClusterOf(cfg).Topics,
 	}
 	if cfg.Source.Mode == config.ModePoll {
-		return
+		return o
 	}
-	o.AfterPublish.OpenReader = func(r binlog.Options) (*binlog.Reader, error) {
+
+	o.OpenReader = func(r binlog.Options) (*binlog.Reader, error) {
 		r.Name = cfg.Name + "+mark" // a replica identity of its own
 		r.Heartbeat = cfg.Source.Heartbeat
 		r.AssumeColumns = cfg.Source.AssumeColumns
@@ -42,15 +45,18 @@ func wireMarking(o *relay.Options, cfg *config.Config) {
 		r.SpoolLimit = int64(cfg.Limits.Spool)
 		return binlog.New(r)
 	}
+	return o
 }
 
-// wireSweeper sets afterpublish.Options.Sweep if a table needs it, and returns the sweeper or nil.
-func wireSweeper(o *relay.Options, cfg *config.Config, flags setup.RunOptions) *sweep.Sweeper {
-	if o.AfterPublish == nil || !setup.Sweeps(o.AfterPublish.Rules) {
+// sweeper returns the sweeper, or nil if no table needs one. marking and letters may be nil.
+func (a assembly) sweeper(marking *afterpublish.Options, letters relay.DeadLetters) *sweep.Sweeper {
+	cfg, flags := a.cfg, a.flags
+	if marking == nil || !setup.Sweeps(marking.Rules) {
 		return nil
 	}
-	sweeper := sweep.New(sweep.Options{
-		UsualRowLifetime: max(o.AfterPublish.Rules.Delay(), setup.AuditWait(cfg)),
+
+	return sweep.New(sweep.Options{
+		UsualRowLifetime: max(marking.Rules.Delay(), setup.AuditWait(cfg)),
 		OpenRows:         func(ctx context.Context) (*outboxread.Reader, error) { return inspect.OutboxReader(ctx, cfg) },
 		OpenVerifier: func(ctx context.Context) (*verify.Verifier, func(), error) {
 			h, err := inspect.Open(ctx, cfg, new(outboxread.Progress))
@@ -63,11 +69,7 @@ func wireSweeper(o *relay.Options, cfg *config.Config, flags setup.RunOptions) *
 			}
 			return v, sync.OnceFunc(func() { h.Close() }), nil
 		},
-		HasDeadLetter: func(table, id string) bool {
-			return o.Wiring.DeadLetters != nil && o.Wiring.DeadLetters.MayWait(table, id)
-		},
-		Logger: o.Logger,
+		HasDeadLetter: func(table, id string) bool { return letters != nil && letters.MayWait(table, id) },
+		Logger:        a.log,
 	})
-	o.AfterPublish.Sweep = sweeper.Run
-	return sweeper
 }

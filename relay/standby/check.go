@@ -1,7 +1,8 @@
-package relay
+package standby
 
 import (
 	"context"
+	"log/slog"
 	"sync/atomic"
 	"time"
 
@@ -20,15 +21,20 @@ type Obstacle struct {
 }
 
 const (
-	checkTimeout = 2 * time.Minute
+	// checkInterval is how often a ready standby repeats the check.
+	checkInterval = 5 * time.Minute
+	checkTimeout  = 2 * time.Minute
 	// maxCheckRetry is the most heartbeats between two checks that fail.
 	maxCheckRetry = 6
 )
 
-// takeoverCheck runs Options.Check, which finds out whether a standby could publish with its configuration, and keeps
-// the result. Only obstacle is safe for concurrent use. The health monitor's goroutine calls the other methods.
+// takeoverCheck runs Checker.Check, and keeps the result. The zero value, which has no checker, finds no obstacle. Only
+// obstacle is safe for concurrent use. The goroutine of Monitor.Run calls the other methods.
 type takeoverCheck struct {
-	opts  *Options
+	checker   Checker
+	heartbeat time.Duration
+	log       *slog.Logger
+
 	found atomic.Pointer[Obstacle] // nil until a check has ended
 
 	due      time.Time // when the next check runs
@@ -40,21 +46,21 @@ func (c *takeoverCheck) obstacle() Obstacle {
 	switch found := c.found.Load(); {
 	case found != nil:
 		return *found
-	case c.opts.Check != nil:
-		return Obstacle{Cause: status.CauseStarting, Reason: errNotProbed.Error()}
+	case c.checker != nil:
+		return Obstacle{Cause: status.CauseStarting, Reason: ErrNotProbed.Error()}
 	}
 	return Obstacle{}
 }
 
 // refresh runs the check if it is due.
 func (c *takeoverCheck) refresh(ctx context.Context) {
-	if c.opts.Check == nil || time.Now().Before(c.due) {
+	if time.Now().Before(c.due) {
 		return
 	}
 
 	bounded, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
-	found := c.opts.Check(bounded)
+	found := c.checker.Check(bounded)
 	if ctx.Err() != nil {
 		return
 	}
@@ -63,18 +69,18 @@ func (c *takeoverCheck) refresh(ctx context.Context) {
 	c.found.Store(&found)
 	if found.Reason == "" {
 		if c.failures > 0 {
-			c.opts.Logger.Info("this standby can take over now")
+			c.log.Info("this standby can take over now")
 		}
 		c.failures = 0
-		c.due = time.Now().Add(c.opts.CheckInterval)
+		c.due = time.Now().Add(checkInterval)
 		return
 	}
 
 	if found.Cause != before.Cause || found.Misconfigured != before.Misconfigured {
-		c.opts.Logger.Warn("this standby could not publish after a takeover", "reason", found.Reason)
+		c.log.Warn("this standby could not publish after a takeover", "reason", found.Reason)
 	}
 	c.failures++
-	c.due = time.Now().Add(time.Duration(min(c.failures, maxCheckRetry)) * c.opts.Heartbeat)
+	c.due = time.Now().Add(time.Duration(min(c.failures, maxCheckRetry)) * c.heartbeat)
 }
 
 // expire makes the next check due.

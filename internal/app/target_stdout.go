@@ -17,6 +17,32 @@ import (
 	"outbox-relay/relay"
 )
 
+// stdoutTarget returns the target of a run that only prints. Nothing can be read back, so it has only an Output.
+func (a assembly) stdoutTarget() relay.Target {
+	return relay.Target{Type: relay.TypeStdout, Output: stdoutOutput{a}}
+}
+
+// stdoutOutput implements relay.Output.
+type stdoutOutput struct{ assembly }
+
+func (o stdoutOutput) OpenStore() (_ checkpoint.Store, err error) {
+	if o.cfg.Source.Polls() { // this run marks no rows, so it has no progress to store
+		return modeStore{&memoryStore{name: o.cfg.Name}, o.cfg, o.flags}, nil
+	}
+
+	store := &seededStore{name: o.identity.Name, seed: o.cfg}
+	if o.flags.DryRun {
+		store.Store = &memoryStore{name: o.identity.Name}
+	} else if store.Store, err = setup.OpenStore(o.identity, o.log); err != nil {
+		return nil, err
+	}
+	return modeStore{store, o.cfg, o.flags}, nil
+}
+
+func (o stdoutOutput) OpenSink(_ checkpoint.Store, hooks sink.Hooks, _ prometheus.Registerer) (sink.Sink, error) {
+	return stdout.New(o.flags.Stdout, hooks.Acked), nil
+}
+
 // seededStore is the store of a run that only prints. Until that run has saved a checkpoint of its own, Load returns a
 // copy of the Kafka run's checkpoint. It never writes to the Kafka run's store.
 type seededStore struct {
@@ -51,30 +77,6 @@ func (s *seededStore) Save(ctx context.Context, c *checkpoint.Checkpoint) error 
 	return nil
 }
 
-// memoryStore keeps a dry run's position until the process ends.
-type memoryStore struct {
-	name    string
-	encoded atomic.Pointer[[]byte]
-}
-
-func (m *memoryStore) Load(context.Context) (*checkpoint.Checkpoint, error) {
-	encoded := m.encoded.Load()
-	if encoded == nil {
-		return nil, checkpoint.ErrNotFound
-	}
-	return checkpoint.Unmarshal(*encoded, m.name)
-}
-
-func (m *memoryStore) Save(_ context.Context, c *checkpoint.Checkpoint) error {
-	encoded, err := checkpoint.Marshal(c)
-	if err == nil {
-		m.encoded.Store(&encoded)
-	}
-	return err
-}
-
-func (*memoryStore) Close() error { return nil }
-
 // noLease lets a dry run proceed without a lock on the server.
 type noLease struct{}
 
@@ -86,26 +88,3 @@ func (noLease) Run(ctx context.Context) error {
 func (noLease) State() lease.State { return lease.State{Held: true, Term: 1} }
 
 func (noLease) Changed() <-chan struct{} { return nil }
-
-// wireStdout sets the checkpoint store and the sink of a run that prints its records.
-func wireStdout(o *relay.Options, cfg, identity *config.Config, flags setup.RunOptions) {
-	log := o.Logger
-	if flags.DryRun {
-		o.Lease = noLease{}
-	}
-	o.OpenStore = func() (store checkpoint.Store, err error) {
-		if flags.DryRun {
-			store = &memoryStore{name: identity.Name}
-		} else {
-			store, err = setup.OpenStore(identity, log)
-		}
-		if err != nil {
-			return nil, err
-		}
-		return &seededStore{Store: store, name: identity.Name, seed: cfg}, nil
-	}
-	//nolint:unparam // the signature is that of Options.OpenSink
-	o.OpenSink = func(h sink.Hooks, _ prometheus.Registerer) (sink.Sink, error) {
-		return stdout.New(flags.Stdout, h.Acked), nil
-	}
-}

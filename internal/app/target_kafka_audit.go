@@ -20,19 +20,27 @@ import (
 	"outbox-relay/internal/support/stable"
 	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/table/rulehistory"
-	"outbox-relay/internal/wiring"
 	"outbox-relay/relay"
 	"outbox-relay/router"
 )
 
-// wireAudit sets Options.NewAuditor if the audit is on. Only a run that publishes to Kafka may call it.
-func wireAudit(o *relay.Options, cfg *config.Config, flags setup.RunOptions) {
+// kafkaAudit implements relay.Audit.
+type kafkaAudit struct{ options *audit.Options }
+
+func (k kafkaAudit) NewAuditor(state json.RawMessage, hooks auditing.Hooks) auditing.Auditor {
+	return audit.New(k.options, state, hooks)
+}
+
+// audit returns the audit, or nil if it is off.
+func (a assembly) audit() relay.Audit {
+	cfg, flags := a.cfg, a.flags
 	if !cfg.Audits() {
-		return
+		return nil
 	}
+
 	own := inspect.ReaderConfig(cfg)
 	own.Source.OnStatementWrite, own.Source.OnUnknownXA = config.PolicyIgnore, config.PolicySkip // such rows are unknown
-	options := &audit.Options{
+	return kafkaAudit{&audit.Options{
 		Delay: cmp.Or(cfg.Audit.Delay, setup.DefaultAuditDelay), Repair: cfg.Audit.OnMissing == config.OnMissingRepair,
 		Rules: auditFingerprints(cfg), ReleasesUncovered: !cfg.RequiresAudit(),
 		Deletes: slices.ContainsFunc(setup.MarkRules(cfg), func(r outbox.Rule) bool {
@@ -53,12 +61,8 @@ func wireAudit(o *relay.Options, cfg *config.Config, flags setup.RunOptions) {
 			}
 			return v
 		},
-		Logger: o.Logger, Grants: setup.DeniedGrants(cfg), Group: flags.Audits, Name: cfg.Name,
-	}
-	o.NewAuditor = func(state json.RawMessage, hooks auditing.Hooks) auditing.Auditor {
-		return audit.New(options, state, hooks)
-	}
-	o.Wiring.UnknownRowsOf = func(auditor any) wiring.UnknownRows { return auditor.(*audit.Auditor) }
+		Logger: a.log, Grants: setup.DeniedGrants(cfg), Group: flags.Audits, Name: cfg.Name,
+	}}
 }
 
 // auditFingerprints identifies the rules of each table or pattern.
