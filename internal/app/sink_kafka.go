@@ -7,11 +7,11 @@ import (
 
 	"outbox-relay/config"
 	"outbox-relay/internal/app/setup"
+	"outbox-relay/internal/kafka/publisher"
 	"outbox-relay/internal/kafka/txn"
 	"outbox-relay/internal/sink"
 	"outbox-relay/internal/tracing"
 	"outbox-relay/relay"
-	"outbox-relay/relay/kafkasink"
 )
 
 // newKafkaSink builds the sink of a session. With a coordinator, the sink publishes in Kafka transactions. Without one,
@@ -31,7 +31,7 @@ func newKafkaSink(
 	}
 
 	if coordinator != nil {
-		return kafkasink.NewTransactional(o, hooks, cfg.Name, cfg.Checkpoint.Topic)
+		return publisher.NewTransactional(o, hooks, cfg.Name, cfg.Checkpoint.Topic)
 	}
-	return kafkasink.New(o, hooks)
+	return publisher.NewSink(o, hooks)
 }

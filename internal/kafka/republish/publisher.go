@@ -15,7 +15,6 @@ import (
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/sink"
 	"outbox-relay/internal/support/backoff"
-	"outbox-relay/relay/kafkasink"
 	"outbox-relay/router"
 )
 
@@ -33,7 +32,7 @@ type Publisher struct {
 	ctx     context.Context
 	stop    context.CancelCauseFunc
 	running sync.WaitGroup
-	sink    *kafkasink.Sink
+	sink    *publisher.Sink
 	mark    router.Header
 	headers []router.Header
 	sent    int64
@@ -45,7 +44,7 @@ type Publisher struct {
 // StartPublisher returns a Publisher that runs until ctx ends or Close is called.
 func StartPublisher(ctx context.Context, o publisher.Options) (_ *Publisher, err error) {
 	p := &Publisher{mark: markAt(time.Now())}
-	p.sink, err = kafkasink.New(o, sink.Hooks{
+	p.sink, err = publisher.NewSink(o, sink.Hooks{
 		Acked:    func(seqs []uint64) { p.acked.Add(int64(len(seqs))) },
 		Judge:    func(bad *poison.Poison, rec *router.Record) (*router.Record, bool) { return nil, p.skip(bad, rec) },
 		Poisoned: func(bad *poison.Poison) { p.stop(bad) },

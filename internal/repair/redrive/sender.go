@@ -13,7 +13,6 @@ import (
 	"outbox-relay/internal/poison"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/sink"
-	"outbox-relay/relay/kafkasink"
 	"outbox-relay/router"
 )
 
@@ -37,7 +36,7 @@ type kafkaSender struct {
 	existingTopics []string // sorted; nil if missing topics are created automatically
 	warnings       []string // the sink's warnings, saved when it is stopped
 
-	sink     *kafkasink.Sink // nil while no sink is running
+	sink     *publisher.Sink // nil while no sink is running
 	stopSink func()          // stops the sink, and waits until it has stopped
 
 	// mu guards the fields below, which describe the current Send and are also used by the sink's callbacks.
@@ -159,7 +158,7 @@ func (s *kafkaSender) connect(ctx context.Context) error {
 		return nil
 	}
 	// The sink calls Judge to ask what to do with a refused record, and Poisoned once it has halted a partition.
-	sink, err := kafkasink.New(s.options.Kafka, sink.Hooks{
+	sink, err := publisher.NewSink(s.options.Kafka, sink.Hooks{
 		Acked: s.recordAcks, Judge: s.handleRefusal, Poisoned: func(poison *poison.Poison) { s.abortSend(refusalOf(poison)) },
 	})
 	if err != nil {

@@ -1,8 +1,4 @@
-// Package kafkasink adapts a publisher.Publisher to the sink.Sink interface, so that neither package has to import the
-// other. It translates the publisher's errors and statistics, and adds the steps that an operator should take.
-//
-// [Sink] delivers at least once, and [Transactional] exactly once. Return either from relay.Options.OpenSink.
-package kafkasink
+package publisher
 
 import (
 	"context"
@@ -11,31 +7,30 @@ import (
 
 	"outbox-relay/internal/kafka/admin"
 	"outbox-relay/internal/kafka/conn"
-	"outbox-relay/internal/kafka/publisher"
 	"outbox-relay/internal/poison"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/sink"
 	"outbox-relay/router"
 )
 
-// Sink implements [sink.Sink] with a [publisher.Publisher]. It serves one session: Run may be called once.
+// Sink implements [sink.Sink] with a [Publisher]. It serves one session: Run may be called once.
 type Sink struct {
-	publisher *publisher.Publisher
-	options   publisher.Options
+	publisher *Publisher
+	options   Options
 }
 
 var _ sink.Sink = (*Sink)(nil)
 
-// New validates the options and starts nothing. The hooks replace the options Acked, Judge, Poisoned, Allowed and Lost.
+// NewSink validates the options and starts nothing. The hooks replace the options Acked, Judge, Poisoned, Allowed and Lost.
 // Judge and Allowed may be nil.
-func New(o publisher.Options, hooks sink.Hooks) (*Sink, error) {
+func NewSink(o Options, hooks sink.Hooks) (*Sink, error) {
 	if o.Coordinator != nil {
 		return nil, errors.New("kafkasink: options with a Coordinator need NewTransactional")
 	}
 	return newSink(o, hooks)
 }
 
-func newSink(o publisher.Options, hooks sink.Hooks) (*Sink, error) {
+func newSink(o Options, hooks sink.Hooks) (*Sink, error) {
 	s := new(Sink) // the hooks below need s, which is complete by the time they are called
 	o.Acked = hooks.Acked
 	o.Allowed = hooks.Allowed
@@ -43,16 +38,16 @@ func newSink(o publisher.Options, hooks sink.Hooks) (*Sink, error) {
 	o.Judge = nil
 	o.Lost = hooks.Lost
 	if hooks.Poisoned != nil {
-		o.Poisoned = func(e *publisher.PoisonError) { hooks.Poisoned(s.relayPoison(e)) }
+		o.Poisoned = func(e *PoisonError) { hooks.Poisoned(s.relayPoison(e)) }
 	}
 	if hooks.Judge != nil {
-		o.Judge = func(e *publisher.PoisonError, rec *router.Record) publisher.Judgement {
+		o.Judge = func(e *PoisonError, rec *router.Record) Judgement {
 			instead, drop := hooks.Judge(s.relayPoison(e), rec)
-			return publisher.Judgement{Instead: instead, Drop: drop}
+			return Judgement{Instead: instead, Drop: drop}
 		}
 	}
 
-	p, err := publisher.New(o)
+	p, err := New(o)
 	if err != nil {
 		return nil, err
 	}
@@ -105,7 +100,7 @@ func (s *Sink) Stats() sink.Stats {
 
 // recovered reports whether the last error is over: a broker has responded since, every record that was waiting at the
 // time is acknowledged, and nothing holds back newer records.
-func recovered(s *publisher.Stats, now time.Time) bool {
+func recovered(s *Stats, now time.Time) bool {
 	hindered := len(s.Stalled) > 0 || s.Throttled || s.NoProducerID != nil
 	return !hindered && s.LastAnswer.After(s.LastErrorAt) && s.OldestAge < now.Sub(s.LastErrorAt)
 }
@@ -114,7 +109,7 @@ func recovered(s *publisher.Stats, now time.Time) bool {
 // example if Kafka rejected a checkpoint. That error is not about the current record, which must not be treated as
 // poison because of it.
 func (s *Sink) recordError(err error) error {
-	if bad, ok := errors.AsType[*publisher.PoisonError](err); ok && !errors.Is(err, publisher.ErrClosed) {
+	if bad, ok := errors.AsType[*PoisonError](err); ok && !errors.Is(err, ErrClosed) {
 		return s.relayPoison(bad)
 	}
 	return sinkError(err)
@@ -122,8 +117,8 @@ func (s *Sink) recordError(err error) error {
 
 // relayPoison translates the publisher's rejection of a record. A record that came through Refuse gets its original
 // Poison back, unless the limit on parked keys is what stopped the record.
-func (s *Sink) relayPoison(e *publisher.PoisonError) *poison.Poison {
-	tooManyParked := errors.Is(e, publisher.ErrParkedKeys)
+func (s *Sink) relayPoison(e *PoisonError) *poison.Poison {
+	tooManyParked := errors.Is(e, ErrParkedKeys)
 	if own, ok := errors.AsType[*poison.Poison](e.Err); ok && !tooManyParked {
 		return own
 	}

@@ -1,4 +1,4 @@
-package kafkasink
+package publisher
 
 import (
 	"context"
@@ -9,7 +9,6 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/checkpoint/kafkastore"
 	"outbox-relay/internal/kafka/conn"
-	"outbox-relay/internal/kafka/publisher"
 	"outbox-relay/internal/kafka/txn"
 	"outbox-relay/internal/sink"
 	"outbox-relay/router"
@@ -25,9 +24,9 @@ type Transactional struct {
 
 var _ sink.Transactional = (*Transactional)(nil)
 
-// NewTransactional is like [New]. o.Coordinator must come from the session's [kafkastore.Store], and name and topic
+// NewTransactional is like [NewSink]. o.Coordinator must come from the session's [kafkastore.Store], and name and topic
 // are that store's relay name and checkpoint topic.
-func NewTransactional(o publisher.Options, hooks sink.Hooks, name, topic string) (*Transactional, error) {
+func NewTransactional(o Options, hooks sink.Hooks, name, topic string) (*Transactional, error) {
 	if o.Coordinator == nil || name == "" || topic == "" {
 		return nil, errors.New("kafkasink: transactions need a Coordinator, a relay name and a checkpoint topic")
 	}

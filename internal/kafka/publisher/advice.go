@@ -1,4 +1,4 @@
-package kafkasink
+package publisher
 
 import (
 	"fmt"
@@ -7,7 +7,6 @@ import (
 
 	"outbox-relay/internal/kafka/admin"
 	"outbox-relay/internal/kafka/kafkaread"
-	"outbox-relay/internal/kafka/publisher"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/sink"
 )
@@ -18,9 +17,9 @@ func (s *Sink) Isolator() sink.Isolator { return s.publisher.Isolator() }
 
 // stallProblem returns the problem that says since when a topic is stalled, why, and what to do. brokers is the number
 // of brokers in the cluster.
-func (s *Sink) stallProblem(stall publisher.Stall, brokers int) problem.Problem {
+func (s *Sink) stallProblem(stall Stall, brokers int) problem.Problem {
 	where := stall.Topic
-	if n := len(stall.Partitions); n > 0 && stall.Reason != publisher.StallNotAuthorized { // an ACL covers the whole topic
+	if n := len(stall.Partitions); n > 0 && stall.Reason != StallNotAuthorized { // an ACL covers the whole topic
 		where += fmt.Sprintf(" (%d of its partitions)", n)
 	}
 
@@ -29,7 +28,7 @@ func (s *Sink) stallProblem(stall publisher.Stall, brokers int) problem.Problem 
 		p = p.After("stalled since " + stall.Since.UTC().Format(time.RFC3339) + ": ")
 	}
 	p.Reason, p.Topic, p.Since = stall.Reason, stall.Topic, stall.Since.UTC()
-	if stall.Reason == publisher.StallPoison {
+	if stall.Reason == StallPoison {
 		// Once the relay has halted at the poison row, this stall is only an effect of that halt.
 		return p.Following(problem.Halts, problem.Implied)
 	}
@@ -37,7 +36,7 @@ func (s *Sink) stallProblem(stall publisher.Stall, brokers int) problem.Problem 
 }
 
 // stallCause returns the problem for the reason of a stall. Its text completes a sentence that begins with "topic X".
-func (s *Sink) stallCause(stall publisher.Stall, brokers int) problem.Problem {
+func (s *Sink) stallCause(stall Stall, brokers int) problem.Problem {
 	o := &s.options
 	commands := s.commands()
 	create := problem.Run(problem.Fix, "create it with",
@@ -55,13 +54,13 @@ func (s *Sink) stallCause(stall publisher.Stall, brokers int) problem.Problem {
 	}
 
 	switch stall.Reason {
-	case publisher.StallMissing:
+	case StallMissing:
 		create.Text = "if the topic's name is correct, create it with" // nobody would read a misspelled topic
 		if o.CreateTopics.ByBroker && !o.CreateTopics.Enabled {
 			return stalled("does not exist and the broker has not created it (auto.create.topics.enable)", create)
 		}
 		return stalled("does not exist", create)
-	case publisher.StallCreation:
+	case StallCreation:
 		if kafkaread.InvalidName(stall.Err) { // nobody could create it
 			return because("cannot be created", problem.Do("give these rows another topic in their rule, for example "+
 				"with the filter |replace, and reload; Kafka treats . and _ in a name as the same character").Restarting())
@@ -72,21 +71,21 @@ func (s *Sink) stallCause(stall publisher.Stall, brokers int) problem.Problem {
 		}
 		return because("cannot be created",
 			problem.Do("correct kafka.create_topics (-1 uses the broker's default) and restart").Restarting(), create)
-	case publisher.StallNotAuthorized:
+	case StallNotAuthorized:
 		return stalled("is not writable by this user", commands.AllowSteps(stall.Topic, admin.Write)...)
-	case publisher.StallNoLeader:
+	case StallNoLeader:
 		return stalled("has no leader", problem.Do("start the brokers that hold its replicas"))
-	case publisher.StallReplicas:
+	case StallReplicas:
 		return stalled("cannot be replicated, because a replica is slow or too few replicas are in sync",
 			problem.Do("start any missing brokers, and check those that are slow or frozen"))
-	case publisher.StallProducerID:
+	case StallProducerID:
 		return because("is waiting for a producer id")
-	case publisher.StallPoison:
+	case StallPoison:
 		return stalled("is blocked by a poison record, at which the relay halts",
 			problem.Do("wait for the halt, and then look at the status again, which will show the row and the steps for it"))
-	case publisher.StallFailing:
+	case StallFailing:
 		return because("cannot be written", problem.Do("see the log of the broker that is its leader"))
-	case publisher.StallUnreachable:
+	case StallUnreachable:
 		p := because("cannot be written, because a leader is unreachable")
 		p.Effects = append(p.Effects, "if that broker has failed, Kafka usually elects new leaders within 20 seconds")
 		return p

@@ -1,18 +1,17 @@
-package kafkasink
+package publisher
 
 import (
 	"strings"
 	"testing"
 
 	"outbox-relay/internal/kafka/admin"
-	"outbox-relay/internal/kafka/publisher"
 	"outbox-relay/internal/problem"
 )
 
 func TestAMissingTopicIsCreatedAsTheChecklistSays(t *testing.T) {
 	t.Parallel()
-	s := &Sink{options: publisher.Options{
-		Brokers: []string{"k:9092"}, CreateTopics: publisher.CreateTopics{Partitions: 6},
+	s := &Sink{options: Options{
+		Brokers: []string{"k:9092"}, CreateTopics: CreateTopics{Partitions: 6},
 		Relay: admin.Relay{DeadLetterTopics: []string{"dead"}},
 	}}
 	for _, c := range []struct {
@@ -26,7 +25,7 @@ func TestAMissingTopicIsCreatedAsTheChecklistSays(t *testing.T) {
 		{"rows", 9, "--replication-factor 3 --config min.insync.replicas=2"},
 		{"dead", 3, "min.insync.replicas=2 --config retention.ms=2592000000 --config max.message.bytes=8388608"},
 	} {
-		p := s.stallProblem(publisher.Stall{Topic: c.topic, Reason: publisher.StallMissing}, c.brokers)
+		p := s.stallProblem(Stall{Topic: c.topic, Reason: StallMissing}, c.brokers)
 		if command := p.Steps[0].Command; !strings.HasSuffix(command, c.want) {
 			t.Errorf("topic %s on %d brokers: got %q, want it to end with %q", c.topic, c.brokers, command, c.want)
 		}
@@ -36,7 +35,7 @@ func TestAMissingTopicIsCreatedAsTheChecklistSays(t *testing.T) {
 // The relay stops reading at a poison record, unlike at any other stall.
 func TestAPoisonRecordStopsAllTopics(t *testing.T) {
 	t.Parallel()
-	p := new(Sink).stallProblem(publisher.Stall{Topic: "rows", Reason: publisher.StallPoison}, 1)
+	p := new(Sink).stallProblem(Stall{Topic: "rows", Reason: StallPoison}, 1)
 	if flow := p.Impact(nil)[0]; !strings.Contains(flow, "new rows of all topics wait") {
 		t.Errorf("its impact is %q", flow)
 	}
@@ -44,7 +43,7 @@ func TestAPoisonRecordStopsAllTopics(t *testing.T) {
 
 func TestAnOversizedRowIsNotBlamedOnTheBrokersBeforeItsHalt(t *testing.T) {
 	t.Parallel()
-	stalled := new(Sink).stallProblem(publisher.Stall{Topic: "rows", Reason: publisher.StallPoison}, 1)
+	stalled := new(Sink).stallProblem(Stall{Topic: "rows", Reason: StallPoison}, 1)
 	if steps := problem.List("relay", []problem.Problem{stalled})[0].Steps; strings.Contains(steps.Line(), "brokers") {
 		t.Errorf("the steps are %q", steps.Line())
 	}
