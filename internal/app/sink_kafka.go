@@ -33,5 +33,5 @@ func newKafkaSink(
 	if coordinator != nil {
 		return publisher.NewTransactional(o, hooks, cfg.Name, cfg.Checkpoint.Topic)
 	}
-	return publisher.NewSink(o, hooks)
+	return publisher.New(o, hooks)
 }

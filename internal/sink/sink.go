@@ -12,7 +12,7 @@ import (
 	"outbox-relay/router"
 )
 
-// Sink publishes records, and keeps the records of each key in order. It reports acknowledgements through SinkHooks.
+// Sink publishes records, and keeps the records of each key in order. It reports acknowledgements through Hooks.
 type Sink interface {
 	// Run publishes until ctx ends, then drops unacknowledged records and returns promptly.
 	Run(ctx context.Context) error
@@ -20,7 +20,7 @@ type Sink interface {
 	// full. It returns a *Poison if rec can never be published and no earlier record of its key is waiting. Any other
 	// error is either that of ctx, or means that the sink has ended. After an error, rec is not enqueued.
 	Publish(ctx context.Context, rec *router.Record, seq uint64) error
-	// Refuse enqueues a copy of a poison record, so that SinkHooks.Judge sees it after the earlier records of its key
+	// Refuse enqueues a copy of a poison record, so that Hooks.Judge sees it after the earlier records of its key
 	// are acknowledged. It blocks like Publish. If there is nothing to wait for, it enqueues nothing and returns p.
 	Refuse(ctx context.Context, rec *router.Record, seq uint64, p *poison.Poison) error
 	// Flush signals that no more records are coming for now.
@@ -32,7 +32,7 @@ type Sink interface {
 }
 
 // Transactional is a Sink that commits records together with the checkpoint after them, so that read_committed
-// consumers see each record once. It does not call SinkHooks.Acked: records count when their transaction commits.
+// consumers see each record once. It does not call Hooks.Acked: records count when their transaction commits.
 type Transactional interface {
 	Sink
 	// Due receives when the open transaction should end: the source is idle, or the transaction is large or old.
@@ -56,12 +56,17 @@ var (
 
 // Hooks connect a sink to its session. All are safe for concurrent use and none blocks.
 type Hooks struct {
-	Acked func(seqs []uint64) // one element per acknowledged record
-	// Judge applies the poison policy: publish another record instead, or drop and acknowledge this one. With neither,
-	// the sink halts the partition and calls Poisoned.
-	Judge    func(p *poison.Poison, rec *router.Record) (instead *router.Record, drop bool)
-	Poisoned func(*poison.Poison) // a partition has halted at a poison record
-	Allowed  func() bool          // reports whether a request may be sent now
+	// Acked receives the sequence number of each acknowledged record once. The slice is valid only during the call.
+	Acked func(seqs []uint64)
+	// Judge applies the poison policy, once everything before rec in its partition is acknowledged. It owns rec, which
+	// is the replacement if that was rejected too. If drop is set, the sink discards the record and acknowledges it.
+	// Otherwise the sink takes ownership of instead, which may go to any topic, and acknowledges it under the record's
+	// sequence number. With neither, the sink halts the partition and calls Poisoned.
+	Judge func(p *poison.Poison, rec *router.Record) (instead *router.Record, drop bool)
+	// Poisoned receives a poison record that has halted its partition. Nothing after it in the partition will be sent.
+	Poisoned func(*poison.Poison)
+	// Allowed reports whether a request may be sent now. The sink polls it for as long as it returns false.
+	Allowed func() bool
 	// Lost records a possible loss. Call it before anything after the loss is acknowledged.
 	Lost func(loss.Loss)
 }

@@ -1,23 +1,47 @@
 package publisher
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"time"
 
 	"outbox-relay/internal/kafka/admin"
 	"outbox-relay/internal/kafka/kafkaread"
+	"outbox-relay/internal/poison"
 	"outbox-relay/internal/problem"
-	"outbox-relay/internal/sink"
 )
 
-// Isolator returns the interface through which the relay takes back the records of stalled topics, so that those
-// records do not fill the publisher's buffer.
-func (s *Sink) Isolator() sink.Isolator { return s.publisher.Isolator() }
+// This file adds the steps that an operator should take to the publisher's rejections and stalls. The commands in those
+// steps name the Kafka user, which may require reading the client's certificate. So Publisher.mu must not be held here.
+
+// poisonOf returns the Poison that reports a rejected record. A record that came through Refuse gets its original
+// Poison back, unless the limit on parked keys is what stopped the record.
+func (s *settings) poisonOf(e *PoisonError) *poison.Poison {
+	tooManyParked := errors.Is(e, ErrParkedKeys)
+	if own, ok := errors.AsType[*poison.Poison](e.Err); ok && !tooManyParked {
+		return own
+	}
+
+	p := &poison.Poison{Reason: e.Reason, Table: e.Table, ID: e.ID, Position: e.Position, Topic: e.Topic, Err: e}
+	if tooManyParked {
+		p.Steps = problem.Steps{problem.Run(problem.Publish, "increase limits.parked_keys, or run",
+			"outbox-relay dead-letter redrive"),
+			problem.Restart}
+	} else if tooLarge, ok := errors.AsType[admin.TopicLimitError](e); ok {
+		steps := problem.Steps{problem.Run(problem.Fix, "raise max.message.bytes of topic "+e.Topic+" with",
+			s.conn.Commands(s.Brokers).AllowSize(e.Topic, e.Size)), problem.Reload}
+		if tooLarge.FitsWithGzip {
+			steps = append(problem.Steps{admin.UseGzip}, steps.After("or ")...)
+		}
+		p.Steps = steps
+	}
+	return p
+}
 
 // stallProblem returns the problem that says since when a topic is stalled, why, and what to do. brokers is the number
 // of brokers in the cluster.
-func (s *Sink) stallProblem(stall Stall, brokers int) problem.Problem {
+func (s *settings) stallProblem(stall Stall, brokers int) problem.Problem {
 	where := stall.Topic
 	if n := len(stall.Partitions); n > 0 && stall.Reason != StallNotAuthorized { // an ACL covers the whole topic
 		where += fmt.Sprintf(" (%d of its partitions)", n)
@@ -36,11 +60,10 @@ func (s *Sink) stallProblem(stall Stall, brokers int) problem.Problem {
 }
 
 // stallCause returns the problem for the reason of a stall. Its text completes a sentence that begins with "topic X".
-func (s *Sink) stallCause(stall Stall, brokers int) problem.Problem {
-	o := &s.options
-	commands := s.commands()
+func (s *settings) stallCause(stall Stall, brokers int) problem.Problem {
+	commands := s.conn.Commands(s.Brokers)
 	create := problem.Run(problem.Fix, "create it with",
-		commands.CreateRowTopic(stall.Topic, int(o.CreateTopics.Partitions), brokers))
+		commands.CreateRowTopic(stall.Topic, int(s.CreateTopics.Partitions), brokers))
 	stalled := func(what string, steps ...problem.Step) problem.Problem {
 		return problem.New(problem.TopicStalled, what, steps...)
 	}
@@ -56,7 +79,7 @@ func (s *Sink) stallCause(stall Stall, brokers int) problem.Problem {
 	switch stall.Reason {
 	case StallMissing:
 		create.Text = "if the topic's name is correct, create it with" // nobody would read a misspelled topic
-		if o.CreateTopics.ByBroker && !o.CreateTopics.Enabled {
+		if s.CreateTopics.ByBroker && !s.CreateTopics.Enabled {
 			return stalled("does not exist and the broker has not created it (auto.create.topics.enable)", create)
 		}
 		return stalled("does not exist", create)

@@ -8,12 +8,21 @@ import (
 	"outbox-relay/internal/problem"
 )
 
+func settingsOf(t *testing.T, o Options) *settings {
+	t.Helper()
+	s, err := o.clientSettings()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return s
+}
+
 func TestAMissingTopicIsCreatedAsTheChecklistSays(t *testing.T) {
 	t.Parallel()
-	s := &Sink{options: Options{
+	s := settingsOf(t, Options{
 		Brokers: []string{"k:9092"}, CreateTopics: CreateTopics{Partitions: 6},
 		Relay: admin.Relay{DeadLetterTopics: []string{"dead"}},
-	}}
+	})
 	for _, c := range []struct {
 		topic   string
 		brokers int
@@ -35,7 +44,7 @@ func TestAMissingTopicIsCreatedAsTheChecklistSays(t *testing.T) {
 // The relay stops reading at a poison record, unlike at any other stall.
 func TestAPoisonRecordStopsAllTopics(t *testing.T) {
 	t.Parallel()
-	p := new(Sink).stallProblem(Stall{Topic: "rows", Reason: StallPoison}, 1)
+	p := new(settings).stallProblem(Stall{Topic: "rows", Reason: StallPoison}, 1)
 	if flow := p.Impact(nil)[0]; !strings.Contains(flow, "new rows of all topics wait") {
 		t.Errorf("its impact is %q", flow)
 	}
@@ -43,7 +52,7 @@ func TestAPoisonRecordStopsAllTopics(t *testing.T) {
 
 func TestAnOversizedRowIsNotBlamedOnTheBrokersBeforeItsHalt(t *testing.T) {
 	t.Parallel()
-	stalled := new(Sink).stallProblem(Stall{Topic: "rows", Reason: StallPoison}, 1)
+	stalled := new(settings).stallProblem(Stall{Topic: "rows", Reason: StallPoison}, 1)
 	if steps := problem.List("relay", []problem.Problem{stalled})[0].Steps; strings.Contains(steps.Line(), "brokers") {
 		t.Errorf("the steps are %q", steps.Line())
 	}

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"outbox-relay/internal/kafka/publisher"
+	"outbox-relay/internal/poison"
+	"outbox-relay/internal/sink"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/router"
 )
@@ -34,8 +36,8 @@ func BenchmarkPublish(b *testing.B) {
 }
 
 func benchmarkPublish(b *testing.B, brokers []string, topic, codec string) {
-	p, err := publisher.New(publisher.Options{
-		Brokers: brokers, Compression: codec, Acked: func([]uint64) {}, Poisoned: func(e *publisher.PoisonError) { panic(e) },
+	p, err := publisher.New(publisher.Options{Brokers: brokers, Compression: codec}, sink.Hooks{
+		Acked: func([]uint64) {}, Poisoned: func(e *poison.Poison) { panic(e) },
 	})
 	if err != nil {
 		b.Fatal(err)
@@ -92,8 +94,8 @@ func BenchmarkTrickle(b *testing.B) {
 	topic := k.NewTopic(b, 4, nil)
 	sentAt := make([]time.Time, b.N+100)
 	took := make([]time.Duration, 0, b.N)
-	p, err := publisher.New(publisher.Options{
-		Brokers: k.Addrs(), Poisoned: func(e *publisher.PoisonError) { panic(e) },
+	p, err := publisher.New(publisher.Options{Brokers: k.Addrs()}, sink.Hooks{
+		Poisoned: func(e *poison.Poison) { panic(e) },
 		Acked: func(seqs []uint64) {
 			for _, s := range seqs {
 				took = append(took, time.Since(sentAt[s]))

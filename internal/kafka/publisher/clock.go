@@ -144,7 +144,7 @@ func (p *Publisher) checkRequestsLocked(now time.Time) bool {
 	return busy
 }
 
-// abandonUnlessAllowed closes the connections with unanswered requests while Options.Allowed returns false. Another
+// abandonUnlessAllowed closes the connections with unanswered requests while Hooks.Allowed returns false. Another
 // instance may be about to take over, and the kernel must not deliver those requests after that instance's records.
 func (p *Publisher) abandonUnlessAllowed(now time.Time) {
 	var unanswered []*conn.Link

@@ -141,8 +141,8 @@ func TestTooFewReplicasHoldUpOnlyTheirPartition(t *testing.T) {
 	if longest > 4*time.Second || held > 6*time.Second {
 		t.Errorf("a neighbour waited %v, neighbours together %v", longest, held)
 	}
-	h.awaitStats("the stall", 20*time.Second, func(s publisher.Stats) bool {
-		return len(s.Stalled) == 1 && s.Stalled[0].Topic == replicated && s.Stalled[0].Reason == publisher.StallReplicas
+	h.awaitStats("the stall", 20*time.Second, func(s publisher.State) bool {
+		return len(s.Stalls) == 1 && s.Stalls[0].Topic == replicated && s.Stalls[0].Reason == publisher.StallReplicas
 	})
 	// With the code settled at 19 the stalled partitions are on connections of their own.
 	longest = 0
@@ -159,7 +159,7 @@ func TestTooFewReplicasHoldUpOnlyTheirPartition(t *testing.T) {
 	if longest > time.Second {
 		t.Errorf("a neighbour waited %v", longest)
 	}
-	if brokers := h.p.Stats().Brokers; brokers != 3 {
+	if brokers := h.p.State().Brokers; brokers != 3 {
 		t.Errorf("it counts %d brokers, and so would advise too few replicas", brokers)
 	}
 	sandbox.Eventually(t, "an inspection finds two replicas in sync", func() bool {
@@ -187,7 +187,7 @@ func (h *harness) await(seq uint64, limit time.Duration) {
 		select {
 		case <-h.change:
 		case <-deadline:
-			h.t.Fatalf("record %d not acknowledged; %+v", seq, h.p.Stats())
+			h.t.Fatalf("record %d not acknowledged; %+v", seq, h.p.State())
 		}
 	}
 }

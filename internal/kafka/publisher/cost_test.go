@@ -14,8 +14,6 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kmsg"
-
-	"outbox-relay/internal/kafka/publisher"
 )
 
 // counted counts what a client does on its connections.
@@ -52,7 +50,7 @@ func TestDrainCostsFewCallsAndAllocations(t *testing.T) {
 	const records, partitions = 40_000, 4
 	_, brokers := fake(t, kfake.NumBrokers(1), kfake.SeedTopics(partitions, "cost"))
 	var c counted
-	h := start(t, brokers, func(o *publisher.Options) { o.Dialer = c.dial })
+	h := start(t, brokers, func(o *setup) { o.Dialer = c.dial })
 	h.publish("cost", 100, 1) // connections and producer id are there
 	h.drain(time.Minute)
 	rec := benchRecord("cost")
@@ -107,7 +105,7 @@ func TestMuchIsSentBesideARequestInFlight(t *testing.T) {
 			t.Parallel()
 			cluster, brokers := fake(t, kfake.NumBrokers(1), kfake.SeedTopics(2, "t"))
 			var n counted
-			h := start(t, brokers, func(o *publisher.Options) { o.Dialer, o.Idle, o.MaxBatch = n.dial, time.Hour, c.batch })
+			h := start(t, brokers, func(o *setup) { o.Dialer, o.Idle, o.MaxBatch = n.dial, time.Hour, c.batch })
 			to := func(partition int32, records int) {
 				for range records {
 					h.seq++
@@ -155,7 +153,7 @@ func TestSingleRecordsCostOneRequestEach(t *testing.T) {
 	const records = 200
 	_, brokers := fake(t, kfake.NumBrokers(1), kfake.SeedTopics(1, "cost"))
 	var c counted
-	h := start(t, brokers, func(o *publisher.Options) { o.Dialer, o.Idle = c.dial, time.Hour })
+	h := start(t, brokers, func(o *setup) { o.Dialer, o.Idle = c.dial, time.Hour })
 	h.publish("cost", 100, 1)
 	h.drain(time.Minute)
 	c.writes.Store(0)

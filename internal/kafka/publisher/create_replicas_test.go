@@ -10,9 +10,9 @@ import (
 )
 
 // expectCreated publishes to a missing topic without a replication factor, and compares the topic that results.
-func expectCreated(t *testing.T, k *sandbox.Kafka, topic string, replicas, minInSync int, more func(*publisher.Options)) {
+func expectCreated(t *testing.T, k *sandbox.Kafka, topic string, replicas, minInSync int, more func(*setup)) {
 	t.Helper()
-	h := start(t, k.Addrs(), func(o *publisher.Options) {
+	h := start(t, k.Addrs(), func(o *setup) {
 		o.CreateTopics = publisher.CreateTopics{Enabled: true, Partitions: 1}
 		more(o)
 	})
@@ -27,7 +27,7 @@ func expectCreated(t *testing.T, k *sandbox.Kafka, topic string, replicas, minIn
 
 func TestANewTopicHasOneReplicaOnASingleBroker(t *testing.T) {
 	t.Parallel()
-	expectCreated(t, sandbox.SharedKafka(t), uniqueTopic(t), 1, 1, func(*publisher.Options) {})
+	expectCreated(t, sandbox.SharedKafka(t), uniqueTopic(t), 1, 1, func(*setup) {})
 }
 
 // The brokers have Kafka's own defaults, and the user has only the ACLs to create and write the topic.
@@ -48,7 +48,7 @@ func TestANewTopicHasThreeReplicasWhileABrokerIsDown(t *testing.T) {
 	}
 	sandbox.Require(t, k.Broker(3).Stop(t.Context()))
 
-	expectCreated(t, k, topic, 3, 2, func(o *publisher.Options) {
+	expectCreated(t, k, topic, 3, 2, func(o *setup) {
 		o.Brokers = k.ListenerAddrs("LOGIN")
 		o.SASL = login("plain", "relay", password)
 	})

@@ -26,7 +26,7 @@ func TestCreatesTopicsWithTheBrokersDefaults(t *testing.T) {
 	}
 	for _, create := range []publisher.CreateTopics{{Enabled: true, Partitions: -1, ReplicationFactor: -1}, {ByBroker: true}} {
 		topic := uniqueTopic(t)
-		h := start(t, k.Addrs(), func(o *publisher.Options) { o.CreateTopics = create })
+		h := start(t, k.Addrs(), func(o *setup) { o.CreateTopics = create })
 		h.publish(topic, 10, 100)
 		h.drain(patience)
 		h.verify(topic)
@@ -42,7 +42,7 @@ func TestFailedCreationIsNotLoggedAtEveryRetry(t *testing.T) {
 	cluster, brokers := fake(t)
 	fault := cluster.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.CreateTopics}, Err: kerr.PolicyViolation, Count: -1})
 	var log lockedBuffer
-	h := start(t, brokers, func(o *publisher.Options) {
+	h := start(t, brokers, func(o *setup) {
 		o.CreateTopics = publisher.CreateTopics{Enabled: true, Partitions: 1, ReplicationFactor: 1}
 		o.Logger = slog.New(slog.NewTextHandler(&log, nil))
 	})
@@ -60,7 +60,7 @@ func TestCreatingATopicIsNoStall(t *testing.T) {
 	for _, create := range []publisher.CreateTopics{{Enabled: true, Partitions: 1, ReplicationFactor: 1}, {ByBroker: true}} {
 		_, brokers := fake(t, kfake.AllowAutoTopicCreation())
 		var log lockedBuffer
-		h := start(t, brokers, func(o *publisher.Options) {
+		h := start(t, brokers, func(o *setup) {
 			o.CreateTopics = create
 			o.Logger = slog.New(slog.NewTextHandler(&log, nil))
 		})
@@ -69,7 +69,7 @@ func TestCreatingATopicIsNoStall(t *testing.T) {
 		if n := log.count("stalled"); n != 0 {
 			t.Errorf("%+v: %d log lines about a stall", create, n)
 		}
-		if err := h.p.Stats().LastError; err != nil {
+		if err := h.p.State().LastError; err != nil {
 			t.Errorf("%+v: the last error is %v", create, err)
 		}
 	}
@@ -87,7 +87,7 @@ func TestADeletedTopicIsLeftAloneUntilItsNextRecord(t *testing.T) {
 			t.Parallel()
 			var log lockedBuffer
 			var losses atomic.Int32
-			h := start(t, k.Addrs(), func(o *publisher.Options) {
+			h := start(t, k.Addrs(), func(o *setup) {
 				o.CreateTopics = create
 				o.Logger = slog.New(slog.NewTextHandler(&log, nil))
 				o.Lost = func(loss.Loss) { losses.Add(1) }

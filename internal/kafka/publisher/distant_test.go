@@ -30,7 +30,7 @@ func (h *harness) trickleUntil(topic string, interval time.Duration, what string
 
 	for deadline := time.Now().Add(patience); !done(); <-ticker.C {
 		if time.Now().After(deadline) {
-			h.t.Fatalf("waiting for %s: %+v", what, h.p.Stats())
+			h.t.Fatalf("waiting for %s: %+v", what, h.p.State())
 		}
 		if n := h.p.MostBatchesInFlight(); n > 1 {
 			h.t.Fatalf("%d batches of one partition are in flight", n)

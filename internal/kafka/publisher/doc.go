@@ -8,6 +8,9 @@
 // Options.Window bounds the memory of unacknowledged records.
 //
 // The caller decides what happens to a record that Kafka can never accept. By default its partition halts there, and
-// the record is reported as a [PoisonError]. The package knows nothing of source transactions, checkpoints or tables.
-// DESIGN.md has the file map and the handling of errors.
+// the record is reported as a [poison.Poison].
+//
+// [Publisher] implements [sink.Sink]. [Transactional] adds exactly-once delivery, by committing each checkpoint with
+// the records before it. The package knows nothing of source transactions or tables. DESIGN.md has the file map and
+// the handling of errors.
 package publisher

@@ -7,7 +7,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"outbox-relay/internal/kafka/conn"
-	"outbox-relay/internal/kafka/publisher"
 	"outbox-relay/internal/problem/loss"
 )
 
@@ -39,7 +38,7 @@ func TestLossBetweenTwoPublishersIsNoticed(t *testing.T) {
 			cluster, brokers := fake(t, kfake.NumBrokers(1), kfake.SeedTopics(1, "t", "other"))
 			shared := new(conn.Identity)
 			session := func(topic string) *harness {
-				h := start(t, brokers, func(o *publisher.Options) { o.Cluster = shared })
+				h := start(t, brokers, func(o *setup) { o.Cluster = shared })
 				h.publish(topic, 1, 5)
 				h.drain(patience)
 				mustDo(t, h.stop())

@@ -6,6 +6,10 @@ import (
 	"time"
 
 	"github.com/IBM/sarama"
+
+	"outbox-relay/internal/kafka/conn"
+	"outbox-relay/internal/kafka/txn"
+	"outbox-relay/internal/sink"
 )
 
 // ErrClosed is returned by Publish and Drain when Run has ended.
@@ -28,6 +32,22 @@ func (e *FatalError) Error() string {
 
 // Unwrap returns Err.
 func (e *FatalError) Unwrap() error { return e.Err }
+
+// sinkError adds sink.ErrAborted or sink.ErrFenced to an error after which the session starts again from its
+// checkpoint. Other errors are unchanged.
+func sinkError(err error) error {
+	switch {
+	case errors.Is(err, txn.ErrForgotten):
+		// ErrForgotten is a kind of ErrFenced, so this case must come first. An expired id is no sign of a takeover. The
+		// next session takes the id again, and then learns of any takeover from the stored checkpoint.
+		return fmt.Errorf("%w: %w", sink.ErrAborted, err)
+	case errors.Is(err, txn.ErrFenced):
+		return fmt.Errorf("%w: %w", sink.ErrFenced, err)
+	case errors.As(err, new(*conn.OtherClusterError)), errors.Is(err, txn.ErrAborted):
+		return fmt.Errorf("%w: %w", sink.ErrAborted, err)
+	}
+	return err
+}
 
 // class is how a batch is handled after a broker's error code.
 type class uint8

@@ -6,7 +6,39 @@ import (
 	"github.com/IBM/sarama"
 	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
+
+	"outbox-relay/internal/poison"
+	"outbox-relay/internal/sink"
+	"outbox-relay/router"
 )
+
+// State has the causes of stalls, and keeps the last error even after the publisher has recovered from it.
+type State = state
+
+// State returns what Stats is derived from.
+func (p *Publisher) State() State { return p.state() }
+
+// Halted returns the poison records that have halted a partition.
+func (p *Publisher) Halted() (halted []*PoisonError) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, t := range p.topics {
+		for _, part := range t.parts {
+			if part.halted != nil {
+				halted = append(halted, part.halted)
+			}
+		}
+	}
+	return halted
+}
+
+// CutWith is like Cut, with any record in place of the checkpoint.
+func (t *Transactional) CutWith(rec *router.Record) error { return t.cut(rec) }
+
+// IgnoringHooks returns the required hooks, which do nothing.
+func IgnoringHooks() sink.Hooks {
+	return sink.Hooks{Acked: func([]uint64) {}, Poisoned: func(*poison.Poison) {}}
+}
 
 // SetNumbers sets epoch and next sequence of all known partitions of a topic, for tests of their ends.
 func (p *Publisher) SetNumbers(topic string, epoch int16, sequence int32) {

@@ -20,6 +20,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"outbox-relay/internal/kafka/publisher"
+	"outbox-relay/internal/poison"
 	"outbox-relay/internal/testkit/sandbox"
 )
 
@@ -72,7 +73,7 @@ func TestRecoversFromOneAnswerOfEachCode(t *testing.T) {
 				t.Fatal(err)
 			}
 			registry := prometheus.NewRegistry()
-			h := start(t, brokers, func(o *publisher.Options) { o.Registerer = registry })
+			h := start(t, brokers, func(o *setup) { o.Registerer = registry })
 			h.publish(topic, 10, 100)
 			h.drain(10 * time.Second)
 			h.p.AssumeNearbyBrokers()
@@ -91,7 +92,7 @@ func TestRecoversFromOneAnswerOfEachCode(t *testing.T) {
 			if n := errorsCounted(t, registry, class); n < 2 {
 				t.Errorf("%v errors of class %s counted", n, class)
 			}
-			if err := h.p.Stats().LastError; err != nil && strings.Contains(err.Error(), "how did this happen") {
+			if err := h.p.State().LastError; err != nil && strings.Contains(err.Error(), "how did this happen") {
 				t.Errorf("the last error explains nothing: %v", err)
 			}
 		})
@@ -122,8 +123,8 @@ func TestDrainWaitsForTheReportOfAHalt(t *testing.T) {
 	k := sandbox.SharedKafka(t)
 	topic := k.NewTopic(t, 1, map[string]string{"max.message.bytes": "3000"})
 	var reported atomic.Bool
-	h := start(t, k.Addrs(), func(o *publisher.Options) {
-		o.Poisoned = func(*publisher.PoisonError) {
+	h := start(t, k.Addrs(), func(o *setup) {
+		o.Poisoned = func(*poison.Poison) {
 			time.Sleep(200 * time.Millisecond) // as if its thread had lost the processor
 			reported.Store(true)
 		}
@@ -181,8 +182,8 @@ func TestHaltsAtARefusedRecordAndHoldsWhatIsBehind(t *testing.T) {
 					t.Fatalf("record %d acknowledged %d times, want %d", s, h.acked[s], want)
 				}
 			}
-			if s := h.p.Stats(); len(s.Halted) != 1 || h.p.HaltedRecords() != s.InFlightRecords ||
-				len(s.Stalled) != 1 || s.Stalled[0].Reason != publisher.StallPoison {
+			if s := h.p.State(); len(h.p.Halted()) != 1 || h.p.HaltedRecords() != s.Records ||
+				len(s.Stalls) != 1 || s.Stalls[0].Reason != publisher.StallPoison {
 				t.Errorf("%+v", s)
 			}
 		})
@@ -215,7 +216,7 @@ func TestExactOrderUnderMovesCutsAndLostAcknowledgements(t *testing.T) {
 	cluster, brokers := fake(t, kfake.SeedTopics(4, "t"))
 	l := &lossy{}
 	registry := prometheus.NewRegistry()
-	h := start(t, brokers, func(o *publisher.Options) {
+	h := start(t, brokers, func(o *setup) {
 		o.Window = 256 << 10
 		o.Registerer = registry
 		o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
@@ -288,8 +289,9 @@ func TestStallsWithoutPermissionForAProducerID(t *testing.T) {
 	h := start(t, brokers, nil)
 	h.publish("t", 1, 10)
 	h.p.Flush()
-	h.awaitStats("a stall", 5*time.Second, func(s publisher.Stats) bool {
-		return len(s.Stalled) == 1 && s.Stalled[0].Reason == publisher.StallProducerID && errors.Is(s.LastError, sarama.ErrClusterAuthorizationFailed)
+	h.awaitStats("a stall", 5*time.Second, func(s publisher.State) bool {
+		return len(s.Stalls) == 1 && s.Stalls[0].Reason == publisher.StallProducerID &&
+			errors.Is(s.LastError, sarama.ErrClusterAuthorizationFailed)
 	})
 	fault.Remove()
 	h.drain(10 * time.Second)

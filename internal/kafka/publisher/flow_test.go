@@ -18,6 +18,7 @@ import (
 
 	"outbox-relay/internal/kafka/conn"
 	"outbox-relay/internal/kafka/publisher"
+	"outbox-relay/internal/sink"
 	"outbox-relay/internal/testkit/sandbox"
 )
 
@@ -112,7 +113,7 @@ func TestSendsNothingWithoutPermission(t *testing.T) {
 	requests := produceRequests(cluster)
 	var allowed atomic.Bool
 	var asked atomic.Int32
-	h := start(t, brokers, func(o *publisher.Options) {
+	h := start(t, brokers, func(o *setup) {
 		o.Window = 128 << 10
 		o.Allowed = func() bool { asked.Add(1); return allowed.Load() }
 	})
@@ -128,7 +129,7 @@ func TestSendsNothingWithoutPermission(t *testing.T) {
 	if !errors.Is(err, context.DeadlineExceeded) {
 		t.Fatal(err)
 	}
-	h.awaitStats("a second request for permission", patience, func(publisher.Stats) bool { return asked.Load() >= 2 })
+	h.awaitStats("a second request for permission", patience, func(publisher.State) bool { return asked.Load() >= 2 })
 	if n := requests.Hits(); n != 0 {
 		t.Errorf("%d requests without permission", n)
 	}
@@ -143,7 +144,7 @@ func TestSendsNothingWithoutPermission(t *testing.T) {
 func TestLargeRecordIsLetIntoASmallWindowAlone(t *testing.T) {
 	t.Parallel()
 	_, brokers := fake(t, kfake.SeedTopics(1, "t"))
-	h := start(t, brokers, func(o *publisher.Options) { o.Window = 64 << 10 })
+	h := start(t, brokers, func(o *setup) { o.Window = 64 << 10 })
 	for range 5 {
 		h.publish("t", 1, 20)
 		h.seq++
@@ -181,7 +182,7 @@ func TestStopsWithFrozenBrokers(t *testing.T) {
 			_, brokers := fake(t, kfake.SeedTopics(3, "t"))
 			var freeze atomic.Bool
 			freeze.Store(after == "at once")
-			h := start(t, brokers, func(o *publisher.Options) {
+			h := start(t, brokers, func(o *setup) {
 				o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
 					c, err := new(net.Dialer).DialContext(ctx, network, addr)
 					if err != nil {
@@ -233,7 +234,7 @@ func TestStartStopStress(t *testing.T) {
 	runtime.GC()
 	before := runtime.NumGoroutine()
 	for i := range 60 {
-		p, err := publisher.New(publisher.Options{Brokers: brokers, Acked: func([]uint64) {}, Poisoned: func(*publisher.PoisonError) {}, Window: 64 << 10})
+		p, err := publisher.New(publisher.Options{Brokers: brokers, Window: 64 << 10}, publisher.IgnoringHooks())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -259,12 +260,12 @@ func TestStartStopStress(t *testing.T) {
 		})
 		wg.Go(func() {
 			_ = p.Drain(ctx)
-			_ = p.Stats()
+			_ = p.State()
 		})
 		time.Sleep(time.Duration(i) * time.Millisecond)
 		cancel()
 		wg.Wait()
-		if err := p.Drain(t.Context()); err == nil && p.Stats().InFlightRecords > 0 {
+		if err := p.Drain(t.Context()); err == nil && p.State().Records > 0 {
 			t.Error("Drain of a closed publisher with records in flight")
 		}
 	}
@@ -283,14 +284,16 @@ func TestNoticesTheLossOfAnIdleCluster(t *testing.T) {
 	h := start(t, brokers, nil)
 	h.publish("t", 1, 1)
 	h.drain(5 * time.Second)
-	first := h.p.Stats().LastAnswer
+	first := h.p.State().LastAnswer
 	if first.IsZero() {
 		t.Error("no answer after an acknowledgement")
 	}
-	h.awaitStats("a sign of life", time.Minute, func(s publisher.Stats) bool { return s.LastAnswer.After(first.Add(time.Second)) })
+	h.awaitStats("a sign of life", time.Minute, func(s publisher.State) bool {
+		return s.LastAnswer.After(first.Add(time.Second))
+	})
 	cluster.Close()
-	h.awaitStats("the loss", 10*time.Second, func(s publisher.Stats) bool { return s.LastError != nil })
-	if s := h.p.Stats(); s.LastErrorAt.Before(s.LastAnswer) {
+	h.awaitStats("the loss", 10*time.Second, func(s publisher.State) bool { return s.LastError != nil })
+	if s := h.p.State(); s.LastErrorAt.Before(s.LastAnswer) {
 		t.Errorf("%+v", s)
 	}
 }
@@ -300,7 +303,7 @@ func TestOptionsAreCheckedAtOnce(t *testing.T) {
 	_, err := publisher.New(publisher.Options{
 		Brokers: []string{"host"}, Version: "0.9", Compression: "brotli", Partitioner: "random", Window: 1, MaxBatch: 5 << 20, Idle: -1,
 		CreateTopics: publisher.CreateTopics{Enabled: true}, SASL: conn.SASL{Mechanism: "gssapi"},
-	})
+	}, sink.Hooks{})
 	if err == nil {
 		t.Fatal("accepted")
 	}
@@ -319,7 +322,7 @@ func TestLeavesAFrozenLeaderWhenThereIsAnother(t *testing.T) {
 	other := (leader + 1) % 3
 	addrs := cluster.ListenAddrs()
 	var freeze atomic.Bool
-	h := start(t, []string{addrs[other]}, func(o *publisher.Options) {
+	h := start(t, []string{addrs[other]}, func(o *setup) {
 		o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
 			c, err := new(net.Dialer).DialContext(ctx, network, addr)
 			if err != nil || addr != addrs[leader] {
@@ -357,7 +360,7 @@ func TestWhatWaitsBehindAFrozenLeaderGoesToAnother(t *testing.T) {
 	var freeze atomic.Bool
 	var mu sync.Mutex
 	var last *thawed
-	h := start(t, []string{addrs[other]}, func(o *publisher.Options) {
+	h := start(t, []string{addrs[other]}, func(o *setup) {
 		o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
 			c, err := new(net.Dialer).DialContext(ctx, network, addr)
 			if err != nil || addr != addrs[leader] {
@@ -384,7 +387,7 @@ func TestWhatWaitsBehindAFrozenLeaderGoesToAnother(t *testing.T) {
 	large.Value = append(large.Value, make([]byte, 100<<10)...)
 	h.send(large)
 	h.p.Flush()
-	h.awaitStats("the request", patience, func(publisher.Stats) bool { return requests.Hits() > 0 })
+	h.awaitStats("the request", patience, func(publisher.State) bool { return requests.Hits() > 0 })
 	h.publish("moves", 1, 1)
 	h.p.Flush()
 	if err := cluster.MoveTopicPartition("moves", 0, other); err != nil {

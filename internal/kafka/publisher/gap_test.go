@@ -14,7 +14,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"outbox-relay/internal/kafka/publisher"
 	"outbox-relay/internal/kafka/txn"
 	"outbox-relay/internal/problem/loss"
 )
@@ -43,7 +42,7 @@ func TestAForgottenProducerIsNoLossInATransaction(t *testing.T) {
 			cluster, brokers := fake(t, kfake.NumBrokers(1), kfake.SeedTopics(1, "t", "checkpoints"))
 			var mu sync.Mutex
 			var losses []loss.Reason
-			x := startTransactor(t, brokers, "checkpoints", "id", func(o *publisher.Options, _ *txn.Options) {
+			x := startTransactor(t, brokers, "checkpoints", "id", func(o *setup, _ *txn.Options) {
 				o.Lost = func(l loss.Loss) {
 					mu.Lock()
 					defer mu.Unlock()

@@ -1,6 +1,7 @@
 package publisher
 
 import (
+	"context"
 	"fmt"
 	"testing"
 	"time"
@@ -20,10 +21,12 @@ func TestStatusGolden(t *testing.T) {
 	t.Parallel()
 	needed := admin.Publishing("outbox.event.")
 	needed.Prefixed = true
-	sink := &Sink{options: Options{
-		Brokers: []string{golden.Broker}, SASL: conn.SASL{Mechanism: "scram-sha-512", User: "relay"},
+	login := conn.SASL{Mechanism: "scram-sha-512", User: "relay"}
+	login.Secret = func(context.Context) (string, error) { return "unused", nil }
+	advisor := settingsOf(t, Options{
+		Brokers: []string{golden.Broker}, SASL: login,
 		Relay: admin.Relay{Name: "orders", Needs: func() []admin.ACL { return []admin.ACL{needed} }},
-	}}
+	})
 
 	golden.Check(t, "21 Records that Kafka rejects", func(s *golden.Section) {
 		for _, c := range []struct {
@@ -40,7 +43,7 @@ func TestStatusGolden(t *testing.T) {
 			{"The broker finds the record invalid", "refused", 412, sarama.ErrInvalidRecord},
 			{"Too many keys are parked", ReasonParked, 412, ErrParkedKeys},
 		} {
-			s.Sample(c.title, func(tr *golden.Trouble) { tr.Poison = rejection(sink, c.reason, c.size, c.err) })
+			s.Sample(c.title, func(tr *golden.Trouble) { tr.Poison = rejection(advisor, c.reason, c.size, c.err) })
 		}
 	})
 
@@ -48,7 +51,7 @@ func TestStatusGolden(t *testing.T) {
 		const wholeTopic, brokersFault = true, false
 		s.Sample("Three topics have lost their ACL", func(tr *golden.Trouble) {
 			for _, topic := range []string{golden.Topic, "outbox.event.payment", "outbox.event.refund"} {
-				addStall(tr, sink, Stall{Topic: topic, Reason: StallNotAuthorized}, wholeTopic)
+				addStall(tr, advisor, Stall{Topic: topic, Reason: StallNotAuthorized}, wholeTopic)
 			}
 		})
 		for _, c := range []struct {
@@ -69,22 +72,19 @@ func TestStatusGolden(t *testing.T) {
 			{"The leader keeps failing", StallFailing, brokersFault, sarama.ErrKafkaStorageError},
 		} {
 			s.Sample(c.title, func(tr *golden.Trouble) {
-				addStall(tr, sink, Stall{Topic: golden.Topic, Reason: c.reason, Err: c.err}, c.denied)
+				addStall(tr, advisor, Stall{Topic: golden.Topic, Reason: c.reason, Err: c.err}, c.denied)
 			})
 		}
 		s.Sample("A poison row blocks a partition", func(tr *golden.Trouble) {
-			tr.Poison = rejection(sink, "refused", 412, sarama.ErrInvalidRecord)
-			addStall(tr, sink, Stall{Topic: golden.Topic, Reason: StallPoison}, brokersFault)
+			tr.Poison = rejection(advisor, "refused", 412, sarama.ErrInvalidRecord)
+			addStall(tr, advisor, Stall{Topic: golden.Topic, Reason: StallPoison}, brokersFault)
 		})
 		s.Wording("relay", "awaitSchema")
 		s.Wording("relay", "whyBlocked")
 	})
 
 	golden.Check(t, "62 Possible losses and warnings in Kafka", func(s *golden.Section) {
-		p, err := New(Options{
-			Brokers: []string{golden.Broker}, Cluster: new(conn.Identity),
-			Acked: func([]uint64) {}, Poisoned: func(*PoisonError) {},
-		})
+		p, err := New(Options{Brokers: []string{golden.Broker}, Cluster: new(conn.Identity)}, IgnoringHooks())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -107,15 +107,15 @@ func TestStatusGolden(t *testing.T) {
 	})
 }
 
-func rejection(sink *Sink, reason string, size int, err error) *poison.Poison {
-	return sink.relayPoison(&PoisonError{
+func rejection(advisor *settings, reason string, size int, err error) *poison.Poison {
+	return advisor.poisonOf(&PoisonError{
 		Reason: reason, Topic: golden.Topic, Partition: 2, Table: golden.Table, ID: "1042",
 		Position: golden.Transaction + "#0", Size: size, Err: err,
 	})
 }
 
 // addStall makes rows wait for a topic. Unless the topic itself is the cause, only one of its partitions is stalled.
-func addStall(tr *golden.Trouble, out *Sink, stalled Stall, denied bool) {
+func addStall(tr *golden.Trouble, advisor *settings, stalled Stall, denied bool) {
 	const brokers, rows = 3, 52
 	stalled.Since = golden.Began
 	if !denied {
@@ -125,7 +125,7 @@ func addStall(tr *golden.Trouble, out *Sink, stalled Stall, denied bool) {
 		tr.Sink = &sink.Stats{Connected: []string{golden.Broker}, LastAnswer: golden.Began.Add(tr.Lasts)}
 	}
 
-	p := out.stallProblem(stalled, brokers)
+	p := advisor.stallProblem(stalled, brokers)
 	tr.Sink.Records, tr.Sink.OldestAge = tr.Sink.Records+rows, tr.Lasts
 	tr.Sink.Stalled = append(tr.Sink.Stalled, p)
 	tr.Stalls = append(tr.Stalls, sink.StalledTopic{

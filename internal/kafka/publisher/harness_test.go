@@ -16,7 +16,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 
 	"outbox-relay/internal/kafka/publisher"
+	"outbox-relay/internal/poison"
 	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/sink"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/router"
 )
@@ -44,14 +46,20 @@ type sent struct {
 	key   string
 }
 
-// start runs a publisher for the test; change may alter the options.
-func start(t testing.TB, brokers []string, change func(*publisher.Options)) *harness {
+// setup holds the arguments of publisher.New, so that a test can change both in one function.
+type setup struct {
+	publisher.Options
+	sink.Hooks
+}
+
+// start runs a publisher for the test; change may alter the options and the hooks.
+func start(t testing.TB, brokers []string, change func(*setup)) *harness {
 	t.Helper()
 	h := &harness{
 		t: t, brokers: brokers, published: map[uint64]sent{}, acked: map[uint64]int{},
 		poison: make(chan *publisher.PoisonError, 100), change: make(chan struct{}, 1),
 	}
-	o := publisher.Options{Brokers: brokers, Logger: slog.New(slog.NewTextHandler(t.Output(), nil))}
+	o := setup{Brokers: brokers, Logger: slog.New(slog.NewTextHandler(t.Output(), nil))}
 	o.Stamping = func(string, int32) publisher.Stamping { return publisher.KeepAll } // tests choose their timestamps
 	o.Acked = func(seqs []uint64) {
 		h.mu.Lock()
@@ -64,7 +72,7 @@ func start(t testing.TB, brokers []string, change func(*publisher.Options)) *har
 		default:
 		}
 	}
-	o.Poisoned = func(e *publisher.PoisonError) { h.poison <- e }
+	o.Poisoned = func(e *poison.Poison) { h.poison <- causeOf(e) }
 	o.Lost = func(l loss.Loss) {
 		h.mu.Lock()
 		defer h.mu.Unlock()
@@ -73,7 +81,7 @@ func start(t testing.TB, brokers []string, change func(*publisher.Options)) *har
 	if change != nil {
 		change(&o)
 	}
-	p, err := publisher.New(o)
+	p, err := publisher.New(o.Options, o.Hooks)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -139,11 +147,11 @@ func (h *harness) drain(limit time.Duration) {
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
 	if err := h.p.Drain(ctx); err != nil {
-		h.t.Fatalf("draining: %v; %+v", err, h.p.Stats())
+		h.t.Fatalf("draining: %v; %+v", err, h.p.State())
 	}
-	s := h.p.Stats()
-	if len(s.Halted) > 0 && !h.halted || s.InFlightRecords != h.p.HaltedRecords() {
-		h.t.Fatalf("drained, halted %v: %+v", s.Halted, s)
+	s, halted := h.p.State(), h.p.Halted()
+	if len(halted) > 0 && !h.halted || s.Records != h.p.HaltedRecords() {
+		h.t.Fatalf("drained, halted %v: %+v", halted, s)
 	}
 }
 
@@ -162,26 +170,26 @@ func (h *harness) awaitAcked(n int, limit time.Duration) {
 		select {
 		case <-h.change:
 		case <-deadline:
-			h.t.Fatalf("%d of %d acknowledged; %+v", h.ackedCount(), n, h.p.Stats())
+			h.t.Fatalf("%d of %d acknowledged; %+v", h.ackedCount(), n, h.p.State())
 		}
 	}
 }
 
 // awaitStats waits until the publisher's state is as wished.
-func (h *harness) awaitStats(what string, limit time.Duration, good func(publisher.Stats) bool) publisher.Stats {
+func (h *harness) awaitStats(what string, limit time.Duration, good func(publisher.State) bool) publisher.State {
 	h.t.Helper()
-	var s publisher.Stats
-	if !sandbox.Within(limit, func() bool { s = h.p.Stats(); return good(s) }) {
+	var s publisher.State
+	if !sandbox.Within(limit, func() bool { s = h.p.State(); return good(s) }) {
 		h.t.Fatalf("waiting for %s: %+v", what, s)
 	}
 	return s
 }
 
 // awaitInFlight waits until at most n records are in flight. Records still count while Acked reports them.
-func (h *harness) awaitInFlight(n int) publisher.Stats {
+func (h *harness) awaitInFlight(n int) publisher.State {
 	h.t.Helper()
-	return h.awaitStats(fmt.Sprint(n, " records in flight"), patience, func(s publisher.Stats) bool {
-		return s.InFlightRecords <= n
+	return h.awaitStats(fmt.Sprint(n, " records in flight"), patience, func(s publisher.State) bool {
+		return s.Records <= n
 	})
 }
 
@@ -193,7 +201,7 @@ func (h *harness) awaitPoison(limit time.Duration) *publisher.PoisonError {
 		h.halted = true
 		return e
 	case <-time.After(limit):
-		h.t.Fatalf("no poison record reported; %+v", h.p.Stats())
+		h.t.Fatalf("no poison record reported; %+v", h.p.State())
 		return nil
 	}
 }
@@ -351,13 +359,19 @@ func ctxTimeout(t testing.TB, d time.Duration) context.Context {
 	return ctx
 }
 
+// causeOf returns the publisher's own description of a record that it has rejected.
+func causeOf(p *poison.Poison) *publisher.PoisonError {
+	cause, _ := errors.AsType[*publisher.PoisonError](p)
+	return cause
+}
+
 func isPoison(err error, reason string) bool {
 	var e *publisher.PoisonError
 	return errors.As(err, &e) && e.Reason == reason
 }
 
-func withCompression(codec string) func(*publisher.Options) {
-	return func(o *publisher.Options) { o.Compression = codec }
+func withCompression(codec string) func(*setup) {
+	return func(o *setup) { o.Compression = codec }
 }
 
 // uniqueTopic is a name that no other test uses, of a topic that does not exist.

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 
 	"outbox-relay/internal/kafka/publisher"
+	"outbox-relay/internal/poison"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/router"
 )
@@ -19,15 +20,15 @@ import (
 var errRow = errors.New("the row is refused by the caller")
 
 // letter has everything published instead to a topic, with a header that tells why.
-func letter(dead string) func(*publisher.PoisonError, *router.Record) publisher.Judgement {
-	return func(e *publisher.PoisonError, r *router.Record) publisher.Judgement {
+func letter(dead string) func(*poison.Poison, *router.Record) (*router.Record, bool) {
+	return func(e *poison.Poison, r *router.Record) (*router.Record, bool) {
 		if r.Topic == dead {
 			r.Value = r.Value[:8] // the dead-letter topic refuses it too
-			return publisher.Judgement{Instead: r}
+			return r, false
 		}
 		r.Topic, r.TimestampMillis = dead, time.Now().UnixMilli()
 		r.Headers = append(r.Headers, router.Header{Key: "reason", Value: []byte(e.Reason)})
-		return publisher.Judgement{Instead: r}
+		return r, false
 	}
 }
 
@@ -37,7 +38,7 @@ func TestDeadLettersOfAKeyDoNotOvertakeEachOther(t *testing.T) {
 	t.Parallel()
 	k := sandbox.SharedKafka(t)
 	topic, dead := k.NewTopic(t, 2, nil), k.NewTopic(t, 2, nil)
-	h := start(t, k.Addrs(), func(o *publisher.Options) { o.Judge = letter(dead) })
+	h := start(t, k.Addrs(), func(o *setup) { o.Judge = letter(dead) })
 	h.publish(topic, 2, 2)
 	h.publish(dead, 2, 2)
 	h.drain(20 * time.Second)
@@ -57,16 +58,17 @@ func TestDeadLettersOfAKeyDoNotOvertakeEachOther(t *testing.T) {
 			r.Value = append(r.Value, noise(8000)...)
 			err = h.p.Publish(t.Context(), r, h.seq)
 		case 2:
-			err = h.p.Refuse(t.Context(), r, h.seq, "the caller's", errRow)
+			err = h.p.Refuse(t.Context(), r, h.seq, &poison.Poison{Reason: "the caller's", Err: errRow})
 		case 3:
 			r.TimestampMillis = -1
 			err = h.p.Publish(t.Context(), r, h.seq)
 		}
-		var bad *publisher.PoisonError
+		var bad *poison.Poison
 		// If nothing before a record waits any more, the caller replaces the record at once. That also applies to the
 		// replacement, once the publisher has learned the limit of the other topic.
 		for replaced := 0; replaced < 2 && errors.As(err, &bad); replaced++ {
-			err = h.p.Publish(t.Context(), letter(dead)(bad, r).Instead, h.seq)
+			instead, _ := letter(dead)(bad, r)
+			err = h.p.Publish(t.Context(), instead, h.seq)
 		}
 		if err != nil {
 			t.Fatalf("record %d: %v", h.seq, err)
@@ -105,12 +107,12 @@ func TestARefusedRecordWithoutOrderIsGivenBack(t *testing.T) {
 	} {
 		r := record("t", "k", 2)
 		change(r)
-		err := h.p.Refuse(t.Context(), r, 2, "mine", errRow)
-		if !isPoison(err, "mine") || !errors.Is(err, errRow) {
+		err := h.p.Refuse(t.Context(), r, 2, &poison.Poison{Reason: "mine", Err: errRow})
+		if bad, ok := errors.AsType[*poison.Poison](err); !ok || bad.Reason != "mine" || !errors.Is(err, errRow) {
 			t.Errorf("%s: %v", what, err)
 		}
 	}
-	if s := h.p.Stats(); s.InFlightRecords != 0 || s.InFlightBytes != 0 {
+	if s := h.p.State(); s.Records != 0 || s.Bytes != 0 {
 		t.Errorf("%+v", s)
 	}
 }
@@ -119,11 +121,12 @@ func TestARefusedRecordWithoutOrderIsGivenBack(t *testing.T) {
 func TestARefusedRecordStaysSoWhenItsTopicIsMadeAnew(t *testing.T) {
 	t.Parallel()
 	cluster, brokers := fake(t, kfake.SeedTopics(1, "dead"))
-	h := start(t, brokers, func(o *publisher.Options) { o.Judge = letter("dead") })
+	h := start(t, brokers, func(o *setup) { o.Judge = letter("dead") })
 	for range 3 { // the topic is missing, so all of them wait
 		h.publish("t", 1, 1)
 		h.seq++
-		if err := h.p.Refuse(t.Context(), record("t", "key-0", h.seq), h.seq, "mine", errRow); err != nil {
+		mine := &poison.Poison{Reason: "mine", Err: errRow}
+		if err := h.p.Refuse(t.Context(), record("t", "key-0", h.seq), h.seq, mine); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -147,7 +150,7 @@ func TestLargeRecordsThatCompressWellAreSent(t *testing.T) {
 	if err := cluster.CreateTopic("t", 1, map[string]string{"max.message.bytes": "16777216"}); err != nil {
 		t.Fatal(err)
 	}
-	h := start(t, brokers, func(o *publisher.Options) { o.Window = 32 << 20 })
+	h := start(t, brokers, func(o *setup) { o.Window = 32 << 20 })
 	for range 3 {
 		h.publish("t", 3, 5)
 		h.seq++
@@ -175,7 +178,7 @@ func TestRefusedLetterLargerThanTheWindowIsJudged(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	h := start(t, brokers, func(o *publisher.Options) { o.Window, o.Judge = 100<<10, letter("dead") })
+	h := start(t, brokers, func(o *setup) { o.Window, o.Judge = 100<<10, letter("dead") })
 	h.seq++
 	r := record("t", "k", h.seq)
 	r.Value = append(r.Value, make([]byte, 200_000)...)

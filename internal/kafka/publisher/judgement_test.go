@@ -9,15 +9,15 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kfake"
 
-	"outbox-relay/internal/kafka/publisher"
+	"outbox-relay/internal/poison"
 	"outbox-relay/router"
 )
 
 // manyPoison publishes n records without a key, which their compacted topic refuses, before there is the topic, and waits until they were judged.
-func manyPoison(t *testing.T, n int, judge func(*publisher.PoisonError, *router.Record) publisher.Judgement) *harness {
+func manyPoison(t *testing.T, n int, judge func(*poison.Poison, *router.Record) (*router.Record, bool)) *harness {
 	t.Helper()
 	cluster, brokers := fake(t, kfake.SeedTopics(1, "dead"))
-	h := start(t, brokers, func(o *publisher.Options) { o.Judge, o.Logger = judge, nil })
+	h := start(t, brokers, func(o *setup) { o.Judge, o.Logger = judge, nil })
 	for range n {
 		h.seq++
 		r := record("t", "k", h.seq)
@@ -43,16 +43,16 @@ func TestManyPoisonRecordsInARowNeedNoStack(t *testing.T) {
 	t.Parallel()
 	for _, drop := range []bool{true, false} {
 		var deepest atomic.Int64
-		manyPoison(t, 5000, func(_ *publisher.PoisonError, r *router.Record) publisher.Judgement {
+		manyPoison(t, 5000, func(_ *poison.Poison, r *router.Record) (*router.Record, bool) {
 			depth := int64(runtime.Callers(0, make([]uintptr, 5000)))
 			for d := deepest.Load(); depth > d && !deepest.CompareAndSwap(d, depth); {
 				d = deepest.Load()
 			}
 			if drop {
-				return publisher.Judgement{Drop: true}
+				return nil, true
 			}
 			r.Topic = "dead"
-			return publisher.Judgement{Instead: r}
+			return r, false
 		})
 		if d := deepest.Load(); d > 100 {
 			t.Errorf("drop %v: a record was judged %d calls deep", drop, d)
@@ -69,9 +69,9 @@ func TestDrainWaitsUntilADroppedRecordIsToldOf(t *testing.T) {
 	}
 	drained, entered := make(chan struct{}), make(chan struct{})
 	var told atomic.Bool
-	h := start(t, brokers, func(o *publisher.Options) {
-		o.Judge = func(*publisher.PoisonError, *router.Record) publisher.Judgement {
-			return publisher.Judgement{Drop: true}
+	h := start(t, brokers, func(o *setup) {
+		o.Judge = func(*poison.Poison, *router.Record) (*router.Record, bool) {
+			return nil, true
 		}
 		o.Acked = func([]uint64) {
 			close(entered)
@@ -112,19 +112,19 @@ func TestPoisonRecordsThatFillTheWindowStayWithinIt(t *testing.T) {
 			used, _ := h.p.Memory()
 			most.Store(max(most.Load(), used))
 		}
-		h = start(t, brokers, func(o *publisher.Options) {
+		h = start(t, brokers, func(o *setup) {
 			o.Window, o.Logger = window, nil
 			if policy == "halt" {
 				return
 			}
-			o.Judge = func(_ *publisher.PoisonError, r *router.Record) publisher.Judgement {
+			o.Judge = func(_ *poison.Poison, r *router.Record) (*router.Record, bool) {
 				look()
 				if policy == "drop" {
-					return publisher.Judgement{Drop: true}
+					return nil, true
 				}
 				r.Topic = "dead"
 				r.Headers = append(r.Headers, router.Header{Key: "more", Value: make([]byte, 1000)})
-				return publisher.Judgement{Instead: r}
+				return r, false
 			}
 		})
 		n := 0

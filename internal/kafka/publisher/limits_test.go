@@ -123,7 +123,7 @@ func TestSizeLimitIsExact(t *testing.T) {
 	topic := k.NewTopic(t, 1, map[string]string{"max.message.bytes": "5000"})
 	for _, codec := range []string{"none", "lz4", "snappy", "gzip", "zstd"} {
 		var allowed atomic.Bool // so that the second record queues after the first
-		h := start(t, k.Addrs(), func(o *publisher.Options) { o.Compression, o.Allowed = codec, allowed.Load })
+		h := start(t, k.Addrs(), func(o *setup) { o.Compression, o.Allowed = codec, allowed.Load })
 		const framing = 61 + 10
 		for _, size := range []int{5000, 5001} {
 			h.seq++
@@ -247,7 +247,7 @@ func TestOldKnowledgeDoesNotRefuseWhatWaited(t *testing.T) {
 		t.Fatal(err)
 	}
 	h.p.Refresh("t")
-	h.awaitStats("the new partitions", 10*time.Second, func(publisher.Stats) bool { return h.p.KnownPartitions("t") == 3 })
+	h.awaitStats("the new partitions", 10*time.Second, func(publisher.State) bool { return h.p.KnownPartitions("t") == 3 })
 	h.p.Age("t", time.Minute)
 	h.seq++
 	r := record("t", "k", h.seq)

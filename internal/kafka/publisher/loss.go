@@ -13,7 +13,7 @@ import (
 
 // Kafka can lose records after it has acknowledged them, as in an unclean leader election or when a topic is deleted
 // and created again. If nobody noticed, the cleanup would go on to delete their rows. This file compares offsets, topic
-// ids and the cluster id with the earlier ones, and reports a possible loss through Options.Lost.
+// ids and the cluster id with the earlier ones, and reports a possible loss through Hooks.Lost.
 //
 // For example, a batch of 3 records was acknowledged at offset 100, so the partition's next batch must be at 103 or
 // later. If that batch is acknowledged at offset 90, the log was truncated in between.
@@ -24,7 +24,7 @@ const recentMetadata = time.Second
 
 const wentBack = "its end went back from offset %d to %d"
 
-// queueLossLocked schedules a call of Options.Lost for when the lock is released. The caller must drop the evidence,
+// queueLossLocked schedules a call of Hooks.Lost for when the lock is released. The caller must drop the evidence,
 // such as an offset, only afterwards. Until Lost has returned, checkpoints keep the old ids and offsets, so that each
 // checkpoint has either the evidence or the loss.
 func (p *Publisher) queueLossLocked(l loss.Loss) {

@@ -40,7 +40,7 @@ type network struct {
 	dials  sync.Map // address to *atomic.Int64
 }
 
-func (n *network) use(o *publisher.Options) { o.Dialer = n.connect }
+func (n *network) use(o *setup) { o.Dialer = n.connect }
 
 func (n *network) count(addr string) *atomic.Int64 {
 	count, _ := n.dials.LoadOrStore(addr, new(atomic.Int64))
@@ -82,7 +82,7 @@ func TestRecordsDoNotFollowAnAddressIntoAnotherCluster(t *testing.T) {
 			h.publish("t", 20, 20)
 			h.p.Flush()
 			enough := n.count(own[1]).Load() + 6
-			h.awaitStats("attempts at the reused address", patience, func(publisher.Stats) bool {
+			h.awaitStats("attempts at the reused address", patience, func(publisher.State) bool {
 				return n.count(own[1]).Load() >= enough || h.ackedCount() > 20
 			})
 			n.routes.Clear()
@@ -114,7 +114,7 @@ func TestRetiredBrokerIsNotDialed(t *testing.T) {
 	h.publish("t", 1, 1)
 	h.p.Flush()
 	retired, enough := n.count(brokers[1]).Load(), n.count(brokers[0]).Load()+10
-	h.awaitStats("attempts", patience, func(publisher.Stats) bool { return n.count(brokers[0]).Load() >= enough })
+	h.awaitStats("attempts", patience, func(publisher.State) bool { return n.count(brokers[0]).Load() >= enough })
 	if more := n.count(brokers[1]).Load() - retired; more > 1 { // one may have been under way
 		t.Errorf("the retired broker was dialed %d times", more)
 	}
@@ -211,7 +211,7 @@ func TestRecreatedTopicAbortsTheTransaction(t *testing.T) {
 			t.Parallel()
 			cluster, brokers := fake(t, kfake.NumBrokers(1), kfake.SeedTopics(2, "t", "checkpoints"))
 			var lost atomic.Bool
-			x := startTransactor(t, brokers, "checkpoints", "id", func(o *publisher.Options, _ *txn.Options) {
+			x := startTransactor(t, brokers, "checkpoints", "id", func(o *setup, _ *txn.Options) {
 				o.Lost = func(l loss.Loss) { lost.Store(l.Reason == loss.KafkaTruncated) }
 			})
 			commitTo := func(partition int) error {
@@ -238,7 +238,7 @@ func TestAbortedRepeatOfACommitIsAPossibleLoss(t *testing.T) {
 	t.Parallel()
 	cluster, brokers := fake(t, kfake.NumBrokers(1), kfake.SeedTopics(1, "t", "checkpoints"))
 	lost := make(chan loss.Loss, 1)
-	x := startTransactor(t, brokers, "checkpoints", "id", func(o *publisher.Options, _ *txn.Options) {
+	x := startTransactor(t, brokers, "checkpoints", "id", func(o *setup, _ *txn.Options) {
 		o.Lost = func(l loss.Loss) { lost <- l }
 	})
 	x.publish("t", 0, 1)
@@ -271,19 +271,19 @@ func TestFailingTopicStallsBesideABusyOne(t *testing.T) {
 			fault := cluster.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Topic: "failing", Err: code, Count: -1})
 			h := start(t, brokers, nil)
 			h.publish("failing", 1, 1)
-			s := h.awaitStats("the stall", patience, func(s publisher.Stats) bool {
+			s := h.awaitStats("the stall", patience, func(s publisher.State) bool {
 				h.publish("busy", 1, 1)
 				h.p.Flush()
-				return len(s.Stalled) > 0
+				return len(s.Stalls) > 0
 			})
-			if got := s.Stalled[0]; got.Topic != "failing" || !strings.Contains(fmt.Sprint(got.Err), "failing partition") {
-				t.Errorf("stalled: %+v", s.Stalled)
+			if got := s.Stalls[0]; got.Topic != "failing" || !strings.Contains(fmt.Sprint(got.Err), "failing partition") {
+				t.Errorf("stalled: %+v", s.Stalls)
 			}
 			fault.Remove()
 			h.drain(patience)
 			h.verify("busy", "failing")
-			if s := h.p.Stats(); len(s.Stalled) > 0 {
-				t.Errorf("still stalled: %+v", s.Stalled)
+			if s := h.p.State(); len(s.Stalls) > 0 {
+				t.Errorf("still stalled: %+v", s.Stalls)
 			}
 		})
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 
 	"outbox-relay/internal/kafka/publisher"
+	"outbox-relay/internal/poison"
 	"outbox-relay/router"
 )
 
@@ -34,10 +35,10 @@ func TestRejectionByTheClusterStallsAndDropsNothing(t *testing.T) {
 			t.Parallel()
 			cluster, brokers := fake(t, kfake.SeedTopics(1, "t"))
 			fault := cluster.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Err: code, Count: -1})
-			h := start(t, brokers, func(o *publisher.Options) {
+			h := start(t, brokers, func(o *setup) {
 				o.Compression = "lz4"
-				o.Judge = func(*publisher.PoisonError, *router.Record) publisher.Judgement {
-					return publisher.Judgement{Drop: true}
+				o.Judge = func(*poison.Poison, *router.Record) (*router.Record, bool) {
+					return nil, true
 				}
 			})
 			h.publish("t", 10, 100)
@@ -81,7 +82,7 @@ func TestPublishesWithoutDescribeConfigs(t *testing.T) {
 func TestUnsupportedCreateTopicsStallsOnlyTheMissingTopic(t *testing.T) {
 	t.Parallel()
 	_, brokers := fake(t, kfake.SeedTopics(1, "t"), upTo(kmsg.CreateTopics, -1))
-	h := start(t, brokers, func(o *publisher.Options) {
+	h := start(t, brokers, func(o *setup) {
 		o.CreateTopics = publisher.CreateTopics{Enabled: true, Partitions: -1, ReplicationFactor: -1}
 	})
 	h.publish("missing", 1, 1)

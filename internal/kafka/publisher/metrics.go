@@ -94,9 +94,9 @@ func newMetrics(p *Publisher) (*metrics, error) {
 		}),
 		gauge("record_age_ratio", "Highest age of a waiting or recently published record whose timestamp you chose, "+
 			"as a fraction of its topic's retention or timestamp limit. At 1, Kafka deletes or rejects it.",
-			func() float64 { return p.Stats().AgeRatio }),
+			func() float64 { return p.state().AgeRatio }),
 		gauge("stalled_topics", "Topics with records that cannot be published at present.", func() float64 {
-			return float64(len(p.Stats().Stalled))
+			return float64(len(p.state().Stalls))
 		}),
 	}
 	if m.registerer == nil {

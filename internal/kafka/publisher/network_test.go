@@ -24,11 +24,11 @@ func TestAnUnansweredRequestIsAbandonedOnceSendingIsNotAllowed(t *testing.T) {
 		forbidden.Store(true)
 		return nil, nil, true // no response
 	})
-	h := start(t, brokers, func(o *publisher.Options) { o.Allowed = func() bool { return !forbidden.Load() } })
+	h := start(t, brokers, func(o *setup) { o.Allowed = func() bool { return !forbidden.Load() } })
 	h.publish("t", 1, 1)
 
 	// The request's own timeout would cut the connection too, but only after a standby could have taken over.
-	st := h.awaitStats("the request has failed", patience, func(s publisher.Stats) bool { return s.LastError != nil })
+	st := h.awaitStats("the request has failed", patience, func(s publisher.State) bool { return s.LastError != nil })
 	if strings.Contains(st.LastError.Error(), "did not respond in time") {
 		t.Errorf("the request was kept until its timeout: %v", st.LastError)
 	}
@@ -46,7 +46,7 @@ func TestAStallNamesEveryUnreachableBrokerAndTheBeginningOfTheOutage(t *testing.
 			t.Fatal(err)
 		}
 	}
-	h := start(t, brokers[:1], func(o *publisher.Options) {
+	h := start(t, brokers[:1], func(o *setup) {
 		o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
 			if addr != brokers[0] {
 				return nil, syscall.EHOSTUNREACH
@@ -57,11 +57,11 @@ func TestAStallNamesEveryUnreachableBrokerAndTheBeginningOfTheOutage(t *testing.
 	h.publish("t", 30, 30)
 	h.p.Flush() // the records that are published after the first metadata wait for a flush
 
-	st := h.awaitStats("a stall that names both brokers", patience, func(s publisher.Stats) bool {
-		return len(s.Stalled) == 1 && strings.Contains(fmt.Sprint(s.Stalled[0].Err), brokers[1]) &&
-			strings.Contains(fmt.Sprint(s.Stalled[0].Err), brokers[2])
+	st := h.awaitStats("a stall that names both brokers", patience, func(s publisher.State) bool {
+		return len(s.Stalls) == 1 && strings.Contains(fmt.Sprint(s.Stalls[0].Err), brokers[1]) &&
+			strings.Contains(fmt.Sprint(s.Stalls[0].Err), brokers[2])
 	})
-	if stalledFor := time.Since(st.Stalled[0].Since); stalledFor < st.OldestAge-time.Second {
+	if stalledFor := time.Since(st.Stalls[0].Since); stalledFor < st.OldestAge-time.Second {
 		t.Errorf("stalled for %v, but the oldest record has waited %v", stalledFor, st.OldestAge)
 	}
 }

@@ -18,8 +18,9 @@ import (
 	"outbox-relay/internal/kafka/admin"
 	"outbox-relay/internal/kafka/conn"
 	"outbox-relay/internal/kafka/txn"
+	"outbox-relay/internal/poison"
 	"outbox-relay/internal/problem/loss"
-	"outbox-relay/router"
+	"outbox-relay/internal/sink"
 )
 
 const (
@@ -34,7 +35,7 @@ const (
 	maxMaxBatch     = 1 << 20
 )
 
-// Options configure a [Publisher]. Brokers, Acked and Poisoned are required.
+// Options configure a [Publisher]. Only Brokers is required.
 type Options struct {
 	// Brokers are the bootstrap addresses, as host:port.
 	Brokers []string
@@ -70,35 +71,18 @@ type Options struct {
 	Stamping func(table string, rule int32) Stamping
 	// CreateTopics says whether and how missing topics are created.
 	CreateTopics CreateTopics
-	// Acked receives the sequence number of each acknowledged record once. Calls never overlap, and the slice is valid
-	// only during the call. It is called without any lock that Publish needs and must not block.
-	Acked func(seqs []uint64)
-	// Judge, if not nil, decides what to do with a poison record, once everything before it in its partition is in the
-	// log. It owns the record, which is the replacement if that was rejected too. It is called without locks and must not
-	// block.
-	Judge func(*PoisonError, *router.Record) Judgement
-	// Poisoned receives a poison record that has halted its partition. Everything before it in the partition is in the
-	// log, and nothing after it will be sent. It is called without locks and must not block.
-	Poisoned func(*PoisonError)
-	// Lost, if not nil, is called when Kafka may have lost acknowledged records, before any later record is
-	// acknowledged. It is called without locks and must not block.
-	Lost func(loss.Loss)
 	// Observer, if not nil, learns where and when the records with a Trace arrive.
 	Observer Observer
-	// Coordinator, if not nil, makes the publisher write in transactions; see [Publisher.Cut]. Records become visible to
-	// read_committed consumers at the commit, and Acked is not called. The caller must have fenced the transactional.id,
-	// and nothing else may use it during Run.
+	// Coordinator is required by [NewTransactional], and must be nil for [New]. The caller must have fenced the
+	// transactional.id, and nothing else may use it during Run.
 	Coordinator *txn.Coordinator
 	// Cluster, if not nil, is the cluster of earlier publishers; otherwise the first broker decides. With a Coordinator
 	// it is the Coordinator's. Run ends with a [*FatalError] if Brokers come to lead to another cluster.
 	Cluster *conn.Identity
 	// Step, if not nil, is called with a Step constant at each stage of a transaction, so that tests can stop there.
 	Step func(string)
-	// Parking, if not nil, keeps the order of keys that have dead letters. It needs Judge.
+	// Parking, if not nil, keeps the order of keys that have dead letters. It needs Hooks.Judge.
 	Parking *Parking
-	// Allowed is called right before each produce request. While it returns false, nothing is sent and it is polled,
-	// and a request without a response is abandoned after a second. nil always allows. It must not block.
-	Allowed func() bool
 	// Logger receives changes of state, such as lost brokers and stalled topics. nil discards them.
 	Logger *slog.Logger
 	// Registerer receives the metrics. Any source label is the Registerer's to add. nil leaves them unregistered.
@@ -121,9 +105,11 @@ type CreateTopics struct {
 	ByBroker bool
 }
 
-// settings are Options after validation.
+// settings are the options and the hooks after validation.
 type settings struct {
 	Options
+	sink.Hooks
+
 	conn        conn.Options
 	version     sarama.KafkaVersion
 	codec       sarama.CompressionCodec
@@ -137,13 +123,13 @@ type settings struct {
 
 // clientSettings validates the options for a caller that connects but does not publish.
 func (o Options) clientSettings() (*settings, error) {
-	o.Acked, o.Poisoned = func([]uint64) {}, func(*PoisonError) {}
-	return o.settings()
+	o.Parking = nil // it would require Judge; a publisher that parks keys reads its dead letters with its own options
+	return o.settings(sink.Hooks{Acked: func([]uint64) {}, Poisoned: func(*poison.Poison) {}})
 }
 
 // settings validates the options and applies their defaults. The error lists everything that is invalid.
-func (o Options) settings() (*settings, error) {
-	s := &settings{Options: o}
+func (o Options) settings(hooks sink.Hooks) (*settings, error) {
+	s := &settings{Options: o, Hooks: hooks}
 	var errs []error
 	invalid := func(format string, args ...any) { errs = append(errs, fmt.Errorf("kafka: "+format, args...)) }
 
@@ -155,10 +141,10 @@ func (o Options) settings() (*settings, error) {
 			invalid("broker address %q is not host:port", b)
 		}
 	}
-	if o.Acked == nil || o.Poisoned == nil {
+	if s.Acked == nil || s.Poisoned == nil {
 		invalid("Acked and Poisoned are required")
 	}
-	if k := o.Parking; k != nil && (k.Topic == nil || k.Of == nil || k.Group == "" || k.Limit < 1 || o.Judge == nil) {
+	if k := o.Parking; k != nil && (k.Topic == nil || k.Of == nil || k.Group == "" || k.Limit < 1 || s.Judge == nil) {
 		invalid("Parking needs Topic, Of, Group, a positive Limit and Judge")
 	}
 

@@ -17,6 +17,7 @@ import (
 
 	"outbox-relay/internal/kafka/publisher"
 	"outbox-relay/internal/kafka/txn"
+	"outbox-relay/internal/poison"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/router"
 )
@@ -24,16 +25,16 @@ import (
 const headerOf = "of" // of a letter: the topic that refused its record
 
 // parks lets a publisher park the keys of all rules with letters to a topic.
-func parks(dead string, limit int) func(*publisher.Options) {
-	return func(o *publisher.Options) {
+func parks(dead string, limit int) func(*setup) {
+	return func(o *setup) {
 		o.Logger = nil
-		o.Judge = func(e *publisher.PoisonError, r *router.Record) publisher.Judgement {
+		o.Judge = func(e *poison.Poison, r *router.Record) (*router.Record, bool) {
 			if r.Topic == dead {
-				return publisher.Judgement{}
+				return nil, false
 			}
 			r.Headers = append(r.Headers, router.Header{Key: headerOf, Value: []byte(r.Topic)}, router.Header{Key: "reason", Value: []byte(e.Reason)})
 			r.Topic, r.TimestampMillis = dead, time.Now().UnixMilli()
-			return publisher.Judgement{Instead: r}
+			return r, false
 		}
 		o.Parking = &publisher.Parking{
 			Topic: func(int32) string { return dead }, Topics: []string{dead}, Group: "redrive-" + dead, Limit: limit,
@@ -108,7 +109,7 @@ func redrive(t *testing.T, h *harness, l *publisher.Letters) (n int) {
 
 func (h *harness) awaitParked(n int) {
 	h.t.Helper()
-	h.awaitStats(fmt.Sprintf("%d parked keys", n), time.Minute, func(s publisher.Stats) bool { return s.ParkedKeys == n })
+	h.awaitStats(fmt.Sprintf("%d parked keys", n), time.Minute, func(s publisher.State) bool { return s.ParkedKeys == n })
 }
 
 // What follows a dead letter of its key is not published before it, also by the next process, until the letter is published again.
@@ -201,7 +202,7 @@ func TestTheBacklogBehindADeadLetterIsParked(t *testing.T) {
 	}
 	h.awaitParked(2)
 	h.noEpochs()
-	if s := h.p.Stats(); s.InFlightBytes != 0 || s.InFlightRecords != 0 {
+	if s := h.p.State(); s.Bytes != 0 || s.Records != 0 {
 		t.Errorf("%+v", s)
 	}
 }
@@ -242,7 +243,7 @@ func TestABusyKeyIsLetGo(t *testing.T) {
 		t.Fatal(err)
 	}
 	rounds := 0
-	for ; h.p.Stats().ParkedKeys > 0; rounds++ {
+	for ; h.p.State().ParkedKeys > 0; rounds++ {
 		if redrive(t, again, l) > 0 && rounds > 5000 {
 			t.Fatal("the key stays parked: letters come for ever")
 		}
@@ -300,7 +301,7 @@ func TestNothingThatMayBeParkedIsSentBeforeTheLettersWereRead(t *testing.T) {
 	t.Parallel()
 	cluster, brokers := fake(t, kfake.SeedTopics(1, "t", "u", "dead"))
 	fault := cluster.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.ListOffsets}, Topic: "dead", Err: kerr.TopicAuthorizationFailed, Count: -1})
-	h := start(t, brokers, func(o *publisher.Options) {
+	h := start(t, brokers, func(o *setup) {
 		parks("dead", 3)(o)
 		o.Parking.Topic = func(rule int32) string { return map[int32]string{0: "dead"}[rule] }
 	})
@@ -311,9 +312,11 @@ func TestNothingThatMayBeParkedIsSentBeforeTheLettersWereRead(t *testing.T) {
 	h.send(other)
 	h.p.Flush()
 	h.awaitAcked(1, time.Minute)
-	h.awaitStats("an error", time.Minute, func(s publisher.Stats) bool { return errors.Is(s.LastError, sarama.ErrTopicAuthorizationFailed) })
-	if s := h.awaitInFlight(1); s.InFlightRecords != 1 {
-		t.Errorf("%d records wait, want that of the rule that parks", s.InFlightRecords)
+	h.awaitStats("an error", time.Minute, func(s publisher.State) bool {
+		return errors.Is(s.LastError, sarama.ErrTopicAuthorizationFailed)
+	})
+	if s := h.awaitInFlight(1); s.Records != 1 {
+		t.Errorf("%d records wait, want that of the rule that parks", s.Records)
 	}
 	fault.Remove()
 	h.drain(time.Minute)
@@ -342,7 +345,7 @@ func TestLettersAreNotParked(t *testing.T) {
 	h2 := start(t, k.Addrs(), parks(dead, 10))
 	h2.seq = h.seq
 	letters(h2)
-	if s := h2.p.Stats(); s.ParkedKeys != 0 {
+	if s := h2.p.State(); s.ParkedKeys != 0 {
 		t.Errorf("%d keys are parked", s.ParkedKeys)
 	}
 	if got, want := publishedIn(t, k.Addrs(), dead), map[string][]uint64{"k": {1, 2, 3, 4, 5, 6}}; !maps.EqualFunc(got, want, slices.Equal) {
@@ -355,13 +358,13 @@ func TestParkedRecordsMayBePublishedToTheirOwnTopic(t *testing.T) {
 	t.Parallel()
 	k := sandbox.SharedKafka(t)
 	topic, dead := k.NewTopic(t, 1, map[string]string{"max.message.bytes": "3000"}), k.NewTopic(t, 1, nil)
-	h := start(t, k.Addrs(), func(o *publisher.Options) {
+	h := start(t, k.Addrs(), func(o *setup) {
 		parks(dead, 10)(o)
 		judge := o.Judge
-		o.Judge = func(e *publisher.PoisonError, r *router.Record) publisher.Judgement {
+		o.Judge = func(e *poison.Poison, r *router.Record) (*router.Record, bool) {
 			if e.Reason == publisher.ReasonParked {
 				r.Headers = nil
-				return publisher.Judgement{Instead: r}
+				return r, false
 			}
 			return judge(e, r)
 		}
@@ -378,7 +381,7 @@ func TestParkedRecordsMayBePublishedToTheirOwnTopic(t *testing.T) {
 	if len(got) != 21 || !slices.IsSorted(got) {
 		t.Errorf("the topic holds %v", got)
 	}
-	if s := h.p.Stats(); s.InFlightRecords != 0 || s.InFlightBytes != 0 {
+	if s := h.p.State(); s.Records != 0 || s.Bytes != 0 {
 		t.Errorf("%+v", s)
 	}
 }
@@ -426,7 +429,7 @@ func TestAWindowWithLettersIsCommittedThatBeganBeforeTheyWereRead(t *testing.T) 
 	t.Parallel()
 	cluster, brokers := fake(t, kfake.SeedTopics(1, "t", "dead", "checkpoints"))
 	cluster.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.ListOffsets}, Topic: "dead", Err: kerr.TopicAuthorizationFailed, Count: 5})
-	x := startTransactor(t, brokers, "checkpoints", "id", func(o *publisher.Options, _ *txn.Options) { parks("dead", 10)(o) })
+	x := startTransactor(t, brokers, "checkpoints", "id", func(o *setup, _ *txn.Options) { parks("dead", 10)(o) })
 	letter := record("dead", "a", 0) // as of a row without key, which the caller publishes itself
 	if err := x.p.Publish(t.Context(), letter, 0); err != nil {
 		t.Fatal(err)

@@ -41,7 +41,7 @@ const (
 //	delayed     the head failed and waits for notBefore
 //	leaderless  sender is nil
 //	gated       the head waits for its transaction to begin, or for the partition to join it
-//	resolving   the head is poison and goes to Options.Judge once there is room for a replacement
+//	resolving   the head is poison and goes to Hooks.Judge once there is room for a replacement
 //	paused      the head may have records of parked keys, and waits for parking to read the redrive offsets
 //	halted      the head is poison and stays; this state is final
 type partition struct {

@@ -175,7 +175,7 @@ func TestRequestsThatMayQueueUpShareOneTimeout(t *testing.T) {
 func TestOnlyAnOrdinaryTimeoutIsReported(t *testing.T) {
 	t.Parallel()
 	for timeout, reported := range map[time.Duration]bool{shortTimeout: false, produceTimeout: true} {
-		j := newJudgedTopic(t, Judgement{})
+		j := newJudgedTopic(t, decision{})
 		j.publish(t, []byte("k"))
 		head := j.part.queue[0]
 		head.openedAt = time.Now().Add(-2 * stallAfter)

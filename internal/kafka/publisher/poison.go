@@ -26,7 +26,7 @@ const (
 )
 
 // PoisonError describes a record that Kafka can never accept. It shares no memory with the record, and holds no key,
-// value or header other than the id and position.
+// value or header other than the id and position. Callers and hooks receive it as the cause inside a [poison.Poison].
 type PoisonError struct {
 	// Reason is one of the constants above.
 	Reason string

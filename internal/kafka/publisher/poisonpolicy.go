@@ -7,30 +7,22 @@ import (
 	"slices"
 	"time"
 
+	"outbox-relay/internal/poison"
 	"outbox-relay/router"
 )
 
-// A poison record is one that Kafka can never accept. Options.Judge decides whether it is dropped, is replaced (usually
+// A poison record is one that Kafka can never accept. Hooks.Judge decides whether it is dropped, is replaced (usually
 // by a dead letter), or halts its partition. That decision is called resolving the record.
 //
 // A record is resolved only when it is the head of its partition. If it were resolved earlier, its dead letter could
 // overtake the earlier records of its key.
-
-// Judgement says what to do with a poison record. The zero value halts its partition.
-type Judgement struct {
-	// Drop discards the record. Acked receives its sequence number as if it had been acknowledged.
-	Drop bool
-	// Instead replaces the record. It may go to any topic, and is acknowledged under the record's sequence number. The
-	// publisher takes ownership of it.
-	Instead *router.Record
-}
 
 // poisonHead is a poison record at the head of its partition, waiting to be resolved.
 type poisonHead struct {
 	part  *partition
 	batch *batch // holds only this record, unless batch.parked is set
 	err   *PoisonError
-	rec   *router.Record // nil without Options.Judge
+	rec   *router.Record // nil without Hooks.Judge
 }
 
 // errParked is the cause for a valid record whose key is parked.
@@ -42,33 +34,44 @@ const maxReplacements = 3
 // The changes that countLetterLocked makes to the number of dead letters in flight.
 const letterAccepted, letterWithdrawn = 1, -1
 
-// Refuse queues a record that the caller has found to be poison. It reaches Options.Judge once everything before it in
+// Refuse queues a record that the caller has found to be poison. It reaches Hooks.Judge once everything before it in
 // its partition is in the log, which keeps a key's dead letters in order. Refuse blocks like Publish.
 //
 // If there is no order to keep, because the record has no key or no valid topic or nothing waits before it, Refuse
-// returns a [*PoisonError] and does not queue it.
-func (p *Publisher) Refuse(ctx context.Context, rec *router.Record, seq uint64, reason string, cause error) error {
+// returns cause and does not queue the record.
+func (p *Publisher) Refuse(ctx context.Context, rec *router.Record, seq uint64, cause *poison.Poison) error {
+	bad, err := p.enqueueRefused(ctx, rec, seq, cause)
+	if bad != nil {
+		return p.opts.poisonOf(bad)
+	}
+	return err
+}
+
+// enqueueRefused is the part of Refuse that needs the lock. Its results are like those of enqueue.
+func (p *Publisher) enqueueRefused(
+	ctx context.Context, rec *router.Record, seq uint64, cause *poison.Poison,
+) (*PoisonError, error) {
 	layout := layoutOf(rec)
 	p.mu.Lock()
 	defer p.unlockAndRunCallbacks()
 
 	if err := p.awaitRoomLocked(ctx, layout.size); err != nil {
-		return err
+		return nil, err
 	}
 
-	bad := p.poisonOfRecordLocked(reason, cause, rec, layout, seq)
+	bad := p.poisonOfRecordLocked(cause.Reason, cause, rec, layout, seq)
 	if rec.OrderingKey() == nil || router.CheckTopic([]byte(rec.Topic)) != nil {
-		return bad
+		return bad, nil
 	}
 
 	// The publisher cannot repeat the caller's check, so no new metadata can make the record valid.
 	const alwaysPoison = true
-	return p.queueRejectedLocked(rec, layout, bad, alwaysPoison)
+	return p.queueRejectedLocked(rec, layout, bad, alwaysPoison), nil
 }
 
 // queueFailedCheckLocked queues a record that failed a check in Publish. It returns bad instead if there is no order to
 // keep.
-func (p *Publisher) queueFailedCheckLocked(rec *router.Record, layout entryLayout, bad *PoisonError) error {
+func (p *Publisher) queueFailedCheckLocked(rec *router.Record, layout entryLayout, bad *PoisonError) *PoisonError {
 	if bad.Reason == ReasonInvalidTopic {
 		return bad
 	}
@@ -81,7 +84,7 @@ func (p *Publisher) queueFailedCheckLocked(rec *router.Record, layout entryLayou
 // instead if the record need not wait for anything.
 func (p *Publisher) queueRejectedLocked(
 	rec *router.Record, layout entryLayout, bad *PoisonError, alwaysPoison bool,
-) error {
+) *PoisonError {
 	b := &batch{openedAt: time.Now(), txnNum: p.openTxn, sealed: true, alwaysPoison: alwaysPoison, poison: bad}
 	layout.put(b.add(&p.chunks, layout.size, layout.bodySize, rec.TimestampMillis), rec, bad.Seq, p.originIndexLocked(rec))
 
@@ -95,7 +98,7 @@ func (p *Publisher) queueRejectedLocked(
 	}
 
 	// With an empty queue, no earlier record can be overtaken. A record that can be parked is queued all the same, because
-	// only a dead letter that comes from Options.Judge parks a key.
+	// only a dead letter that comes from Hooks.Judge parks a key.
 	part := p.partitionForPoisonLocked(t, b.first())
 	if len(part.queue) == 0 && !p.canParkLocked(t, b.first()) {
 		b.release(&p.chunks)
@@ -139,7 +142,7 @@ func (p *Publisher) schedulePoisonLocked(part *partition) {
 	p.poisons = append(p.poisons, head)
 }
 
-// resolvePoison passes poison records to Options.Judge, and drops them, replaces them or halts their partitions. The
+// resolvePoison passes poison records to Hooks.Judge, and drops them, replaces them or halts their partitions. The
 // caller must not hold the lock. The partitions send nothing meanwhile.
 //
 // Resolving one record can make the next poison record a head. That record joins the loop instead of causing a
@@ -155,13 +158,13 @@ func (p *Publisher) resolvePoison(poisons []poisonHead) {
 			if p.opts.Judge == nil {
 				break
 			}
-			judgement := p.opts.Judge(err, head.rec)
-			if !judgement.Drop && judgement.Instead == nil {
+			instead, drop := p.opts.Judge(p.opts.poisonOf(err), head.rec)
+			if !drop && instead == nil {
 				break
 			}
 
 			var more []poisonHead
-			if more, err = p.applyJudgement(head, judgement); err == nil {
+			if more, err = p.applyJudgement(head, instead, drop); err == nil {
 				poisons = append(poisons, more...)
 				break
 			}
@@ -170,7 +173,7 @@ func (p *Publisher) resolvePoison(poisons []poisonHead) {
 			if errors.Is(err, ErrParkedKeys) {
 				break
 			}
-			head.rec = judgement.Instead
+			head.rec = instead
 		}
 
 		if err != nil {
@@ -179,9 +182,11 @@ func (p *Publisher) resolvePoison(poisons []poisonHead) {
 	}
 }
 
-// applyJudgement drops or replaces a poison record, and returns the next ones to resolve. If the replacement is
-// rejected, applyJudgement returns the reason and changes nothing.
-func (p *Publisher) applyJudgement(poisoned poisonHead, judgement Judgement) ([]poisonHead, *PoisonError) {
+// applyJudgement drops a poison record or replaces it with instead, and returns the next ones to resolve. If the
+// replacement is rejected, applyJudgement returns the reason and changes nothing.
+func (p *Publisher) applyJudgement(
+	poisoned poisonHead, instead *router.Record, drop bool,
+) ([]poisonHead, *PoisonError) {
 	p.mu.Lock()
 	part, b := poisoned.part, poisoned.batch
 	if len(part.queue) == 0 || part.queue[0] != b { // the topic was re-created and its records redistributed
@@ -192,16 +197,16 @@ func (p *Publisher) applyJudgement(poisoned poisonHead, judgement Judgement) ([]
 
 	head := b.first()
 	seq := head.seq()
-	if k := p.parking; k != nil && !judgement.Drop {
-		if full := k.checkLimitLocked(judgement.Instead); full != nil {
+	if k := p.parking; k != nil && !drop {
+		if full := k.checkLimitLocked(instead); full != nil {
 			p.mu.Unlock()
 			e := *poisoned.err
 			e.Err = fmt.Errorf("%w; %w", e.Err, full)
 			return nil, &e
 		}
 	}
-	if !judgement.Drop {
-		if bad := p.replaceHeadLocked(part, judgement.Instead, seq); bad != nil {
+	if !drop {
+		if bad := p.replaceHeadLocked(part, instead, seq); bad != nil {
 			p.mu.Unlock()
 			return nil, bad
 		}
@@ -246,7 +251,7 @@ func (p *Publisher) applyJudgement(poisoned poisonHead, judgement Judgement) ([]
 	p.signalProgressLocked()
 	more := p.unlockAndTakePoisons()
 
-	if judgement.Drop {
+	if drop {
 		if p.txn == nil { // otherwise it counts at the commit
 			p.ackMu.Lock()
 			p.opts.Acked([]uint64{seq})
@@ -334,7 +339,7 @@ func (p *Publisher) resumePoisonLocked() {
 	}
 }
 
-// halt halts a partition at its head and calls Options.Poisoned. It returns the next poison records to resolve.
+// halt halts a partition at its head and calls Hooks.Poisoned. It returns the next poison records to resolve.
 func (p *Publisher) halt(head poisonHead, e *PoisonError) []poisonHead {
 	p.mu.Lock()
 	p.unreportedHalts++ // keeps Drain waiting until Poisoned has returned
@@ -344,7 +349,7 @@ func (p *Publisher) halt(head poisonHead, e *PoisonError) []poisonHead {
 
 	p.opts.Logger.Error("partition halted at a poison record", "topic", e.Topic, "partition", e.Partition,
 		"position", e.Position, "table", e.Table, "err", e)
-	p.opts.Poisoned(e)
+	p.opts.Poisoned(p.opts.poisonOf(e))
 
 	p.mu.Lock()
 	p.unreportedHalts--

@@ -2,17 +2,20 @@ package publisher
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"runtime"
 	"sync"
 	"time"
 
 	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/sink"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/router"
 )
 
-// Publisher sends records to Kafka. Create one with [New], start it with Run and pass it records with Publish.
+// Publisher is the [sink.Sink] that sends records to Kafka. Create one with [New], start it with Run and pass it
+// records with Publish.
 //
 // Publish copies each record into a batch of its partition (routing.go). One goroutine per connection sends the first
 // batch of each ready partition (sender.go), and the connection's reader acknowledges or retries that batch
@@ -35,10 +38,10 @@ type Publisher struct {
 	stop  context.CancelFunc
 	tasks sync.WaitGroup // all goroutines besides Run's own
 
-	// ackMu serializes the calls of Options.Acked and Options.Observer, and guards ackedSeqs. It is separate from mu, and
+	// ackMu serializes the calls of Hooks.Acked and Options.Observer, and guards ackedSeqs. It is separate from mu, and
 	// never taken under mu, so that those callbacks do not block Publish.
 	ackMu     sync.Mutex
-	ackedSeqs []uint64 // the argument of Options.Acked, kept for reuse
+	ackedSeqs []uint64 // the argument of Hooks.Acked, kept for reuse
 
 	// mu guards all fields below it, and the topics, partitions, queued batches and nodes that they lead to. A method
 	// whose name ends in Locked needs mu. It is never held during a wait, a request, or a call of Acked, Judge, Poisoned
@@ -60,7 +63,7 @@ type Publisher struct {
 	outstanding     int    // how many such records there are
 	haltedRecords   int    // those of them that are in halted partitions
 	replacements    int    // those of them that replace poison records
-	unreportedHalts int    // halted partitions for which Options.Poisoned has not returned yet
+	unreportedHalts int    // halted partitions for which Hooks.Poisoned has not returned yet
 
 	// An entry stores its table and rule as an index into origins.
 	origins       []origin
@@ -96,7 +99,7 @@ type Publisher struct {
 
 	// The cluster.
 	nodes        map[int32]*node
-	brokers      int       // see Stats.Brokers
+	brokers      int       // the most brokers that metadata has shown, as running or as the replicas of a partition
 	clusterMoved bool      // Options.Cluster has moved to another cluster
 	respondedAt  time.Time // when a broker last responded
 	watching     bool      // the clock is checking the requests in flight
@@ -112,15 +115,26 @@ type Publisher struct {
 	throttledUntil time.Time
 }
 
+var _ sink.Sink = (*Publisher)(nil)
+
 // gatheringPartition is a partition whose records wait for their batch to fill.
 type gatheringPartition struct {
 	part *partition
 	at   int64 // Publisher.acceptedBytes when the wait began
 }
 
-// New validates the options and registers the metrics. It does no I/O and starts nothing.
-func New(o Options) (*Publisher, error) {
-	s, err := o.settings()
+// New returns a publisher that delivers at least once. It validates the options and registers the metrics, but does no
+// I/O and starts nothing. The hooks Acked and Poisoned are required, and the others may be nil. Calls of Acked
+// never overlap.
+func New(o Options, hooks sink.Hooks) (*Publisher, error) {
+	if o.Coordinator != nil {
+		return nil, errors.New("kafka: options with a Coordinator need NewTransactional")
+	}
+	return newPublisher(o, hooks)
+}
+
+func newPublisher(o Options, hooks sink.Hooks) (*Publisher, error) {
+	s, err := o.settings(hooks)
 	if err != nil {
 		return nil, err
 	}
@@ -158,6 +172,8 @@ func New(o Options) (*Publisher, error) {
 // Run sends records until ctx ends, when it returns nil, or until a [*FatalError]. It then closes all connections,
 // whatever is in flight, and waits up to 0.9 s for its goroutines. Any that remain, as when a broker throttles them,
 // end by themselves. Run may be called only once.
+//
+// The error also wraps [sink.ErrAborted] or [sink.ErrFenced] if the caller can start again from its checkpoint.
 func (p *Publisher) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -204,7 +220,7 @@ func (p *Publisher) Run(ctx context.Context) error {
 	p.keepEndsLocked()
 	p.unlockAndRunCallbacks()
 	p.metrics.unregister()
-	return err
+	return sinkError(err)
 }
 
 // stopWithErrorLocked makes Run return err, unless an earlier error has already stopped it.
@@ -242,29 +258,39 @@ func (p *Publisher) awaitTasks(d time.Duration) {
 // blocks while more bytes are unacknowledged than the brokers can be expected to take well within the transaction's
 // timeout. Only one goroutine may call Publish.
 //
-// A [*PoisonError] means that the record can never be accepted. It is not queued, and later records are unaffected.
+// A [*poison.Poison] means that the record can never be accepted. It is not queued, and later records are unaffected.
 // That error is returned only if no earlier record of the partition waits. Otherwise, or if the topic's metadata is
-// stale, the record is queued and resolved in its turn; see Options.Judge and Options.Poisoned.
+// stale, the record is queued and resolved in its turn; see Hooks.Judge and Hooks.Poisoned.
 //
 // The other errors are that of ctx and [ErrClosed], joined with the [*FatalError] that ended Run, if any. The record is
 // then not accepted.
 func (p *Publisher) Publish(ctx context.Context, rec *router.Record, seq uint64) error {
+	bad, err := p.enqueue(ctx, rec, seq)
+	if bad != nil {
+		return p.opts.poisonOf(bad) // may read a file, so the lock must not be held
+	}
+	return err
+}
+
+// enqueue is the part of Publish that needs the lock. It returns a rejection of rec apart from other errors, because
+// the error of a closed publisher can wrap the rejection of another record, such as a checkpoint.
+func (p *Publisher) enqueue(ctx context.Context, rec *router.Record, seq uint64) (*PoisonError, error) {
 	layout := layoutOf(rec)
 	p.mu.Lock()
 	defer p.unlockAndRunCallbacks()
 
 	if err := p.awaitRoomLocked(ctx, layout.size); err != nil {
-		return err
+		return nil, err
 	}
 
 	// A record that fails a check may be queued all the same, so that its dead letter cannot overtake the earlier
 	// records of its key.
 	tag := entryTag{seq: seq, origin: p.originIndexLocked(rec), txnNum: p.openTxn}
 	if bad := p.acceptLocked(rec, layout, tag); bad != nil {
-		return p.queueFailedCheckLocked(rec, layout, bad)
+		return p.queueFailedCheckLocked(rec, layout, bad), nil
 	}
 	p.txn.countAcceptedLocked(layout.size)
-	return nil
+	return nil, nil
 }
 
 // entryTag is what the publisher stores with a record besides its content.
@@ -379,10 +405,10 @@ func (p *Publisher) signalProgressLocked() {
 }
 
 // unlockAndRunCallbacks releases the lock, and then handles the losses and poison records that were found while it was
-// held. That can call Options.Lost, Judge, Acked and Poisoned, and can take the lock again.
+// held. That can call Hooks.Lost, Judge, Acked and Poisoned, and can take the lock again.
 func (p *Publisher) unlockAndRunCallbacks() { p.resolvePoison(p.unlockAndTakePoisons()) }
 
-// unlockAndTakePoisons releases the lock and reports any losses to Options.Lost. It returns the poison records that
+// unlockAndTakePoisons releases the lock and reports any losses to Hooks.Lost. It returns the poison records that
 // were found while the lock was held, which the caller must pass to resolvePoison.
 func (p *Publisher) unlockAndTakePoisons() []poisonHead {
 	if p.losses != nil {
@@ -398,7 +424,7 @@ func (p *Publisher) unlockAndTakePoisons() []poisonHead {
 // callers may see it before Run returns.
 func (p *Publisher) closedErrorLocked() error {
 	if p.fatal != nil {
-		return fmt.Errorf("%w: %w", ErrClosed, p.fatal)
+		return sinkError(fmt.Errorf("%w: %w", ErrClosed, p.fatal))
 	}
 	return ErrClosed
 }

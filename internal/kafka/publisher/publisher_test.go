@@ -23,7 +23,8 @@ func TestPublishesInOrder(t *testing.T) {
 	if len(m.Headers) != 3 || string(m.Headers[0].Key) != "id" || m.Headers[1].Value != nil || m.Headers[2].Value == nil {
 		t.Errorf("headers %v", m.Headers)
 	}
-	if s := h.p.Stats(); s.InFlightRecords != 0 || s.InFlightBytes != 0 || s.OldestAge != 0 || len(s.Stalled) != 0 || len(s.Connected) == 0 {
+	s := h.p.State()
+	if s.Records != 0 || s.Bytes != 0 || s.OldestAge != 0 || len(s.Stalls) != 0 || len(s.Connected) == 0 {
 		t.Errorf("after draining: %+v", s)
 	}
 }

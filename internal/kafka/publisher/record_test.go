@@ -10,7 +10,6 @@ import (
 	"github.com/IBM/sarama"
 	"github.com/prometheus/client_golang/prometheus"
 
-	"outbox-relay/internal/kafka/publisher"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/router"
 )
@@ -27,7 +26,7 @@ func TestRecordsArriveByteForByte(t *testing.T) {
 				"message.timestamp.after.max.ms": "9223372036854775807",
 				"retention.ms":                   "-1", // some records are from 1970
 			})
-			h := start(t, k.Addrs(), func(o *publisher.Options) { o.Compression, o.MaxBatch = codec, 20_000 })
+			h := start(t, k.Addrs(), func(o *setup) { o.Compression, o.MaxBatch = codec, 20_000 })
 			rng := rand.New(rand.NewPCG(1, 2))
 			var want []delivered
 			scratch := &router.Record{} // one record, overwritten for each: Publish has to copy
@@ -132,7 +131,7 @@ func TestBatchesFillTheLimitOfTheTopic(t *testing.T) {
 	k := sandbox.SharedKafka(t)
 	topic := k.NewTopic(t, 1, map[string]string{"max.message.bytes": "6000"})
 	registry := prometheus.NewRegistry()
-	h := start(t, k.Addrs(), func(o *publisher.Options) { o.Registerer = registry })
+	h := start(t, k.Addrs(), func(o *setup) { o.Registerer = registry })
 	h.publish(topic, 1, 1)
 	h.drain(10 * time.Second)
 	rng := rand.New(rand.NewPCG(3, 4))
@@ -178,7 +177,7 @@ func TestThrottlingIsNoError(t *testing.T) {
 		}
 	}
 	registry := prometheus.NewRegistry()
-	h := start(t, k.Addrs(), func(o *publisher.Options) { o.ClientID, o.Registerer, o.MaxBatch = client, registry, 20_000 })
+	h := start(t, k.Addrs(), func(o *setup) { o.ClientID, o.Registerer, o.MaxBatch = client, registry, 20_000 })
 	h.publish(topic, 1, 1)
 	h.drain(10 * time.Second)
 	before := errorsCounted(t, registry, "transient") // a broker that was started just now may have none of its ids ready
@@ -196,7 +195,7 @@ func TestThrottlingIsNoError(t *testing.T) {
 		t.Errorf("2.8 MB at 200 kB/s took %v: was not throttled", took)
 	}
 	if n := errorsCounted(t, registry, "transient") - before; n != 0 {
-		t.Errorf("%v errors, the last one %v", n, h.p.Stats().LastError)
+		t.Errorf("%v errors, the last one %v", n, h.p.State().LastError)
 	}
 	h.seq++
 	r := record(topic, "k", h.seq)

@@ -13,6 +13,7 @@ import (
 	"github.com/IBM/sarama"
 
 	"outbox-relay/internal/kafka/admin"
+	"outbox-relay/internal/poison"
 	"outbox-relay/router"
 )
 
@@ -26,7 +27,13 @@ type judgedTopic struct {
 	events []string
 }
 
-func newJudgedTopic(t *testing.T, judgement Judgement) *judgedTopic {
+// decision holds the results of Hooks.Judge.
+type decision struct {
+	instead *router.Record
+	drop    bool
+}
+
+func newJudgedTopic(t *testing.T, judgement decision) *judgedTopic {
 	t.Helper()
 	j := &judgedTopic{}
 	j.Publisher, j.t = knownTopic(t, 1)
@@ -35,10 +42,10 @@ func newJudgedTopic(t *testing.T, judgement Judgement) *judgedTopic {
 
 	j.stop = func() { j.events = append(j.events, "fatal") }
 	j.opts.Acked = func(seqs []uint64) { j.events = append(j.events, fmt.Sprint("acked ", seqs)) }
-	j.opts.Poisoned = func(*PoisonError) { j.events = append(j.events, "halted") }
-	j.opts.Judge = func(bad *PoisonError, _ *router.Record) Judgement {
+	j.opts.Poisoned = func(*poison.Poison) { j.events = append(j.events, "halted") }
+	j.opts.Judge = func(bad *poison.Poison, _ *router.Record) (*router.Record, bool) {
 		j.events = append(j.events, bad.Reason)
-		return judgement
+		return judgement.instead, judgement.drop
 	}
 	return j
 }
@@ -158,7 +165,7 @@ func TestOnlyFreshMetadataRejectsARecord(t *testing.T) {
 		"the limits are stale":     {0, freshEnough, ""},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			j := newJudgedTopic(t, Judgement{Drop: true})
+			j := newJudgedTopic(t, decision{drop: true})
 			j.t.metaAt, j.t.limitsAt = time.Now().Add(-c.metadata), time.Now().Add(-c.limits)
 			if got := reasonOf(j.Publish(t.Context(), &router.Record{Topic: "t"}, 7)); got != c.want {
 				t.Fatalf("%s: got %q, want %q", name, got, c.want)
@@ -180,16 +187,16 @@ func TestOnlyFreshMetadataRejectsARecord(t *testing.T) {
 }
 
 func TestAPoisonRecordIsDroppedOnlyInItsTurnAndOnlyOnce(t *testing.T) {
-	drop, invalid := Judgement{Drop: true}, Judgement{Instead: &router.Record{Topic: "?"}}
-	keyless := Judgement{Instead: &router.Record{Topic: "t"}}
+	drop, invalid := decision{drop: true}, decision{instead: &router.Record{Topic: "?"}}
+	keyless := decision{instead: &router.Record{Topic: "t"}}
 	for name, c := range map[string]struct {
-		judgement Judgement
+		judgement decision
 		change    func(*judgedTopic)
 		want      string
 		queued    int
 	}{
 		"the policy drops it":           {drop, nil, "refused, acked [7]", 0},
-		"the policy halts":              {Judgement{}, nil, "refused, halted", 1},
+		"the policy halts":              {decision{}, nil, "refused, halted", 1},
 		"it is a checkpoint":            {drop, func(j *judgedTopic) { j.t.isCheckpoint = true }, "fatal, fatal", 1},
 		"it waits for room":             {drop, func(j *judgedTopic) { j.part.awaitsRoom = true }, "", 1},
 		"a request is in flight":        {drop, func(j *judgedTopic) { j.part.inFlight = &request{} }, "", 1},
@@ -203,7 +210,7 @@ func TestAPoisonRecordIsDroppedOnlyInItsTurnAndOnlyOnce(t *testing.T) {
 		"its own topic does not take it": {keyless, nil, "refused, null_key, null_key, halted", 1},
 		"that topic's limits are stale":  {keyless, func(j *judgedTopic) { j.t.metaAt = time.Time{} }, "refused", 1},
 		"the replacement has no valid time": {
-			Judgement{Instead: &router.Record{Topic: "t", Key: []byte("k"), TimestampMillis: -1}}, nil,
+			decision{instead: &router.Record{Topic: "t", Key: []byte("k"), TimestampMillis: -1}}, nil,
 			"refused, invalid_timestamp, invalid_timestamp, halted", 1,
 		},
 	} {
@@ -230,7 +237,7 @@ func TestAPoisonRecordIsDroppedOnlyInItsTurnAndOnlyOnce(t *testing.T) {
 // The records of a re-created topic are redistributed, which can happen while the policy decides.
 func TestAJudgementDoesNotDropTheRecordThatHasTakenItsPlace(t *testing.T) {
 	for queued := range 2 {
-		j := newJudgedTopic(t, Judgement{Drop: true})
+		j := newJudgedTopic(t, decision{drop: true})
 		j.publish(t, []byte("judged"))
 		judged := poisonHead{part: j.part, batch: j.part.queue[0], err: &PoisonError{Reason: ReasonRefused}}
 		j.part.pop()
@@ -247,17 +254,17 @@ func TestAJudgementDoesNotDropTheRecordThatHasTakenItsPlace(t *testing.T) {
 }
 
 func TestAJudgementAppliesToOneRecordOfAParkedBatch(t *testing.T) {
-	for _, judgement := range []Judgement{{Drop: true}, {Instead: &router.Record{Topic: "t", Key: []byte("new")}}} {
+	for _, judgement := range []decision{{drop: true}, {instead: &router.Record{Topic: "t", Key: []byte("new")}}} {
 		j := newJudgedTopic(t, judgement)
 		j.publish(t, []byte("first"))
 		j.publish(t, []byte("second"))
 		j.splitOffParkedLocked(j.part, []int{0, 1})
-		j.applyJudgement(poisonHead{part: j.part, batch: j.part.queue[0]}, judgement)
+		j.applyJudgement(poisonHead{part: j.part, batch: j.part.queue[0]}, judgement.instead, judgement.drop)
 
 		var keys []string
 		j.Isolator().Unacknowledged(func(rec *router.Record) { keys = append(keys, string(rec.Key)) })
 		want := []string{"new", "second"}
-		if judgement.Drop {
+		if judgement.drop {
 			want = want[1:]
 		}
 		if !slices.Equal(keys, want) {
@@ -283,7 +290,7 @@ func TestARequestIsWithdrawnOnlyBeyondALimit(t *testing.T) {
 		"each record may fit alone":     {encoded: largest + 1, topicLimit: 9000, twoRecords: true},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			j := newJudgedTopic(t, Judgement{Drop: true})
+			j := newJudgedTopic(t, decision{drop: true})
 			j.opts.sharedRequest, j.opts.MaxRequestSize = shared, largest
 			j.t.limits.maxMessage, j.t.limits.known = c.topicLimit, !c.unknown
 			j.publish(t, []byte("k"))
@@ -350,7 +357,7 @@ func TestATopicCountsAsRejectedOnlyIfItIsDeniedOrWhollyStalled(t *testing.T) {
 
 func TestARecallLosesNoRecordAndKeepsOnlyFinalRejections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		j := newJudgedTopic(t, Judgement{})
+		j := newJudgedTopic(t, decision{})
 		j.publish(t, []byte("stays"))
 		j.publish(t, []byte("sound"))
 		j.publish(t, nil) // the topic may stop being compacted
@@ -394,7 +401,7 @@ func TestATimestampIsNotRejectedWithoutReadingTheClock(t *testing.T) {
 
 func TestADeadLetterBeyondTheLimitOfParkedKeysHalts(t *testing.T) {
 	for limit, want := range map[int]string{1: "refused, halted", 2: "refused"} {
-		j := newJudgedTopic(t, Judgement{Instead: &router.Record{Topic: "dead", Key: []byte("k")}})
+		j := newJudgedTopic(t, decision{instead: &router.Record{Topic: "dead", Key: []byte("k")}})
 		j.opts.Parking = &Parking{
 			Limit: limit, Topic: func(int32) string { return "dead" },
 			Of: func(*router.Record) (string, bool) { return "t", true },
@@ -402,11 +409,12 @@ func TestADeadLetterBeyondTheLimitOfParkedKeysHalts(t *testing.T) {
 		j.parking = newParking(j.Publisher)
 		j.parking.keys[keyHash{}] = &parkedKey{}
 
-		if err := j.Refuse(t.Context(), &router.Record{Topic: "t", Key: []byte("k")}, 7, ReasonRefused, nil); err != nil {
+		refused := &poison.Poison{Reason: ReasonRefused}
+		if err := j.Refuse(t.Context(), &router.Record{Topic: "t", Key: []byte("k")}, 7, refused); err != nil {
 			t.Fatal(err)
 		}
 		j.expect(t, fmt.Sprint("limit ", limit), want)
-		if err := j.Refuse(t.Context(), &router.Record{Topic: "t"}, 8, ReasonRefused, nil); reasonOf(err) != ReasonRefused {
+		if err := j.Refuse(t.Context(), &router.Record{Topic: "t"}, 8, refused); !errors.Is(err, refused) {
 			t.Errorf("limit %d: a record without a key has no order to keep, but got %v", limit, err)
 		}
 	}

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"outbox-relay/internal/kafka/conn"
-	"outbox-relay/internal/kafka/publisher"
 	"outbox-relay/internal/testkit/sandbox"
 )
 
@@ -26,7 +25,7 @@ func TestRenewalUnderAnotherPrincipalIsQuiet(t *testing.T) {
 	topic := k.NewTopic(t, 1, nil)
 	var log sandbox.Buffer
 	var tokens atomic.Int64
-	h := start(t, k.ListenerAddrs("TOKEN"), func(o *publisher.Options) {
+	h := start(t, k.ListenerAddrs("TOKEN"), func(o *setup) {
 		o.Logger = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))
 		o.SASL = conn.SASL{Mechanism: "oauthbearer", Secret: func(context.Context) (string, error) {
 			return sandbox.UnsecuredToken(fmt.Sprint("session", tokens.Add(1)), time.Now().Add(time.Hour)), nil

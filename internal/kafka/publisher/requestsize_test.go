@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"outbox-relay/internal/kafka/publisher"
+	"outbox-relay/internal/poison"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/router"
 )
@@ -29,8 +30,8 @@ func (h *harness) sendPadded(topic, key string, padding []byte) {
 func (h *harness) awaitStall(reason string, parts ...string) {
 	h.t.Helper()
 	h.p.Flush()
-	h.awaitStats("a stall: "+reason, patience, func(s publisher.Stats) bool {
-		return len(s.Stalled) == 1 && s.Stalled[0].Reason == reason && containsAll(fmt.Sprint(s.Stalled[0].Err), parts...)
+	h.awaitStats("a stall: "+reason, patience, func(s publisher.State) bool {
+		return len(s.Stalls) == 1 && s.Stalls[0].Reason == reason && containsAll(fmt.Sprint(s.Stalls[0].Err), parts...)
 	})
 }
 
@@ -88,11 +89,11 @@ func TestBrokerWithASmallRequestLimit(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			topic := k.NewTopic(t, 1, nil)
 			dropped := make(chan *publisher.PoisonError, 10)
-			h := start(t, k.Addrs(), func(o *publisher.Options) {
+			h := start(t, k.Addrs(), func(o *setup) {
 				o.Compression, o.MaxRequestSize = "lz4", c.maxRequest
-				o.Judge = func(e *publisher.PoisonError, _ *router.Record) publisher.Judgement {
-					dropped <- e
-					return publisher.Judgement{Drop: true}
+				o.Judge = func(e *poison.Poison, _ *router.Record) (*router.Record, bool) {
+					dropped <- causeOf(e)
+					return nil, true
 				}
 			})
 			for _, padding := range [][]byte{noise(limit - 400), noise(c.size), make([]byte, c.size), nil} {
@@ -121,7 +122,7 @@ func largestRequest(t *testing.T, limit int, publish func(h *harness, topic stri
 		largest.Store(max(largest.Load(), int64(len(formatter.AppendRequest(nil, r, 0))-4)))
 		return nil, nil, false
 	})
-	h := start(t, brokers, func(o *publisher.Options) { o.MaxRequestSize = limit })
+	h := start(t, brokers, func(o *setup) { o.MaxRequestSize = limit })
 	publish(h, topic) // before the topic exists, so that batches are full
 	if err := cluster.CreateTopic(topic, 2, nil); err != nil {
 		t.Fatal(err)

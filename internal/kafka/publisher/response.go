@@ -429,7 +429,7 @@ func (p *Publisher) acknowledge(acked []*batch, r *request) {
 	p.signalProgressLocked()
 }
 
-// reportAcked calls Options.Acked, except in a transaction, whose records count at the commit. It returns the number of
+// reportAcked calls Hooks.Acked, except in a transaction, whose records count at the commit. It returns the number of
 // replacement records in the batches.
 func (p *Publisher) reportAcked(acked []*batch) (replacements int) {
 	p.ackMu.Lock()

@@ -15,6 +15,7 @@ import (
 
 	"outbox-relay/internal/kafka/conn"
 	"outbox-relay/internal/kafka/txn"
+	"outbox-relay/internal/poison"
 	"outbox-relay/router"
 )
 
@@ -54,7 +55,7 @@ func newRig(t *testing.T) *rig {
 
 	g.opts.Logger = slog.New(slog.NewTextHandler(&g.log, nil))
 	g.opts.Acked = func(seqs []uint64) { g.note("acked %v", seqs) }
-	g.opts.Poisoned = func(e *PoisonError) { g.note("poison %s", e.Reason) }
+	g.opts.Poisoned = func(e *poison.Poison) { g.note("poison %s", e.Reason) }
 	g.stop = func() { g.note("fatal") }
 
 	n := &node{id: 1, addr: "broker:9092"}

@@ -14,6 +14,7 @@ import (
 
 	"outbox-relay/internal/kafka/admin"
 	"outbox-relay/internal/kafka/conn"
+	"outbox-relay/internal/poison"
 	"outbox-relay/router"
 )
 
@@ -538,8 +539,8 @@ func TestAnAcknowledgedDeadLetterGivesItsOffsetToItsParkedKey(t *testing.T) {
 			dead := g.topicLocked("dead")
 			dead.limits, dead.limitsAt = defaultLimits, time.Now()
 			g.addPartitionsLocked(dead, 1)
-			g.opts.Judge = func(*PoisonError, *router.Record) Judgement {
-				return Judgement{Instead: &router.Record{Topic: "dead", Key: []byte("k"), TimestampMillis: 1}}
+			g.opts.Judge = func(*poison.Poison, *router.Record) (*router.Record, bool) {
+				return &router.Record{Topic: "dead", Key: []byte("k"), TimestampMillis: 1}, false
 			}
 			g.publish(0, 1)
 			rejected := g.send(g.part)

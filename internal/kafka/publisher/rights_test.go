@@ -16,10 +16,10 @@ import (
 )
 
 // stallOf gives what holds up a topic, nil if nothing does.
-func stallOf(s publisher.Stats, topic string) *publisher.Stall {
-	for i := range s.Stalled {
-		if s.Stalled[i].Topic == topic {
-			return &s.Stalled[i]
+func stallOf(s publisher.State, topic string) *publisher.Stall {
+	for i := range s.Stalls {
+		if s.Stalls[i].Topic == topic {
+			return &s.Stalls[i]
 		}
 	}
 	return nil
@@ -39,10 +39,13 @@ func TestRightsAndTopicsThatComeAndGoOnARealBroker(t *testing.T) {
 	if err := k.Grant(write(free), write(missing)); err != nil {
 		t.Fatal(err)
 	}
-	h := start(t, k.ListenerAddrs("LOGIN"), func(o *publisher.Options) { o.SASL = login("plain", "relay", password) })
+	h := start(t, k.ListenerAddrs("LOGIN"), func(o *setup) { o.SASL = login("plain", "relay", password) })
 	stalls := func(topic, reason string) *publisher.Stall {
 		t.Helper()
-		s := h.awaitStats(topic+": "+reason, time.Minute, func(s publisher.Stats) bool { x := stallOf(s, topic); return x != nil && x.Reason == reason })
+		s := h.awaitStats(topic+": "+reason, time.Minute, func(s publisher.State) bool {
+			x := stallOf(s, topic)
+			return x != nil && x.Reason == reason
+		})
 		return stallOf(s, topic)
 	}
 	goesOn := func() {
@@ -63,7 +66,7 @@ func TestRightsAndTopicsThatComeAndGoOnARealBroker(t *testing.T) {
 		}
 	}
 	goesOn()
-	if s := h.awaitInFlight(40); s.InFlightRecords != 40 || s.OldestAge <= 0 {
+	if s := h.awaitInFlight(40); s.Records != 40 || s.OldestAge <= 0 {
 		t.Errorf("40 records wait: %+v", s)
 	}
 	if err := k.Grant(write(forbidden)); err != nil {
@@ -80,7 +83,7 @@ func TestRightsAndTopicsThatComeAndGoOnARealBroker(t *testing.T) {
 	if err := k.Revoke(write(forbidden)); err != nil {
 		t.Fatal(err)
 	}
-	for deadline := time.Now().Add(time.Minute); stallOf(h.p.Stats(), forbidden) == nil; {
+	for deadline := time.Now().Add(time.Minute); stallOf(h.p.State(), forbidden) == nil; {
 		h.publish(forbidden, 5, 5)
 		h.p.Flush()
 		if time.Now().After(deadline) {
@@ -109,7 +112,7 @@ func TestRightsAndTopicsThatComeAndGoOnARealBroker(t *testing.T) {
 	if err := admin.CreatePartitions(free, 5, nil, false); err != nil {
 		t.Fatal(err)
 	}
-	h.awaitStats("five partitions", time.Minute, func(publisher.Stats) bool {
+	h.awaitStats("five partitions", time.Minute, func(publisher.State) bool {
 		h.p.Refresh(free)
 		return h.p.KnownPartitions(free) == 5
 	})
@@ -137,13 +140,13 @@ func TestAWriteACLOnAnUnusedPrefixIsEnoughForAProducerID(t *testing.T) {
 			"LOGIN": {Mechanisms: []string{"PLAIN"}, Users: map[string]string{"relay": password}},
 		},
 	})
-	h := start(t, k.ListenerAddrs("LOGIN"), func(o *publisher.Options) { o.SASL = login("plain", "relay", password) })
-	h.awaitStats("a refusal", time.Minute, func(s publisher.Stats) bool {
-		return strings.Contains(fmt.Sprint(s.NoProducerID), "IdempotentWrite")
+	h := start(t, k.ListenerAddrs("LOGIN"), func(o *setup) { o.SASL = login("plain", "relay", password) })
+	h.awaitStats("a refusal", time.Minute, func(s publisher.State) bool {
+		return strings.Contains(fmt.Sprint(s.Unreachable), "IdempotentWrite")
 	})
 	acl := sandbox.ACL{User: "relay", Resource: "topic", Name: "new.", Prefixed: true, Operation: sarama.AclOperationWrite}
 	if err := k.Grant(acl); err != nil {
 		t.Fatal(err)
 	}
-	h.awaitStats("a producer id", time.Minute, func(s publisher.Stats) bool { return s.NoProducerID == nil })
+	h.awaitStats("a producer id", time.Minute, func(s publisher.State) bool { return s.Unreachable == nil })
 }

@@ -17,8 +17,7 @@ func idlePublisher(t *testing.T, reg prometheus.Registerer) *publisher.Publisher
 	t.Helper()
 	p, err := publisher.New(publisher.Options{
 		Brokers: []string{"unused:9092"}, Registerer: reg, TopicsLimit: 5000, Window: 1 << 30,
-		Acked: func([]uint64) {}, Poisoned: func(*publisher.PoisonError) {},
-	})
+	}, publisher.IgnoringHooks())
 	if err != nil {
 		t.Fatal(err)
 	}

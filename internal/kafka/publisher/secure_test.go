@@ -177,7 +177,7 @@ func waysIn(t *testing.T, g *guarded) {
 			if c.listener == "CLIENT" {
 				addrs = g.Addrs()
 			}
-			change := func(o *publisher.Options) { o.TLS, o.SASL, o.Dialer = c.tls, c.sasl, c.dial }
+			change := func(o *setup) { o.TLS, o.SASL, o.Dialer = c.tls, c.sasl, c.dial }
 			if c.want == "" {
 				h := start(t, addrs, change)
 				h.publish(g.topic, 1, 10)
@@ -185,8 +185,9 @@ func waysIn(t *testing.T, g *guarded) {
 				h.awaitAcked(10, time.Minute)
 				return
 			}
-			o := publisher.Options{Brokers: addrs}
-			change(&o)
+			changed := setup{Brokers: addrs}
+			change(&changed)
+			o := changed.Options
 			in, err := publisher.Inspect(t.Context(), o, nil)
 			said := publisher.Explain(o, addrs[0], err)
 			if in.Seeds[0].Err != nil {
@@ -195,8 +196,8 @@ func waysIn(t *testing.T, g *guarded) {
 			same(t, "the look at the cluster", said, c.want, addrs[0])
 			h := start(t, addrs, change)
 			h.publish(g.topic, 1, 1)
-			s := h.awaitStats("a reason", time.Minute, func(s publisher.Stats) bool { return s.NoProducerID != nil })
-			same(t, "the publisher", s.NoProducerID.Error(), c.want, addrs[0])
+			s := h.awaitStats("a reason", time.Minute, func(s publisher.State) bool { return s.Unreachable != nil })
+			same(t, "the publisher", s.Unreachable.Error(), c.want, addrs[0])
 			if h.ackedCount() != 0 {
 				t.Error("it publishes")
 			}
@@ -227,7 +228,7 @@ func changedPassword(t *testing.T, g *guarded) {
 	topic := g.NewTopic(t, 1, nil)
 	var secret atomic.Value
 	secret.Store(password)
-	h := start(t, g.ListenerAddrs("SHORT"), func(o *publisher.Options) {
+	h := start(t, g.ListenerAddrs("SHORT"), func(o *setup) {
 		o.SASL = conn.SASL{
 			Mechanism: "scram-sha-256", User: "changing",
 			Secret: func(context.Context) (string, error) { return secret.Load().(string), nil },
@@ -240,10 +241,10 @@ func changedPassword(t *testing.T, g *guarded) {
 		t.Fatal(err)
 	}
 	n, changed := 10, time.Now()
-	ended := func(s publisher.Stats) bool {
+	ended := func(s publisher.State) bool {
 		return s.LastErrorAt.After(changed) && strings.Contains(s.LastError.Error(), "refuses to authenticate")
 	}
-	for !ended(h.p.Stats()) { // until the login on the old connection has ended
+	for !ended(h.p.State()) { // until the login on the old connection has ended
 		h.publish(topic, 1, 1)
 		h.p.Flush()
 		n++
@@ -264,7 +265,7 @@ func changedPassword(t *testing.T, g *guarded) {
 func renewedToken(t *testing.T, g *guarded) {
 	t.Parallel()
 	var asked atomic.Int64
-	h := start(t, g.ListenerAddrs("RENEW"), func(o *publisher.Options) {
+	h := start(t, g.ListenerAddrs("RENEW"), func(o *setup) {
 		o.SASL = conn.SASL{Mechanism: "oauthbearer", Secret: func(context.Context) (string, error) {
 			asked.Add(1)
 			return sandbox.UnsecuredToken("relay", time.Now().Add(16*time.Second)), nil
@@ -279,7 +280,7 @@ func renewedToken(t *testing.T, g *guarded) {
 		h.awaitAcked(n+1, time.Minute)
 		time.Sleep(20 * time.Millisecond)
 	}
-	if err := h.p.Stats().LastError; err != nil {
+	if err := h.p.State().LastError; err != nil {
 		t.Errorf("the renewal is felt: %v", err)
 	}
 }
@@ -290,12 +291,12 @@ func renewedCertificate(t *testing.T, g *guarded) {
 	expired := g.ca.Issue(sandbox.CertificateOptions{Name: "relay", Expired: true})
 	var own atomic.Pointer[sandbox.Certificate]
 	own.Store(&expired)
-	h := start(t, g.ListenerAddrs("MUTUAL"), func(o *publisher.Options) {
+	h := start(t, g.ListenerAddrs("MUTUAL"), func(o *setup) {
 		o.TLS = func(host string) (*tls.Config, error) { return trusting(t, g.ca, own.Load())(host) }
 	})
 	h.publish(g.topic, 1, 10)
 	h.p.Flush()
-	h.awaitStats("the refusal", time.Minute, func(s publisher.Stats) bool {
+	h.awaitStats("the refusal", time.Minute, func(s publisher.State) bool {
 		const expired = "refuses the client's certificate, which has expired at 2"
 		return s.LastError != nil && strings.Contains(s.LastError.Error(), expired)
 	})

@@ -25,7 +25,7 @@ func TestSASLSecretIsReadAtEachConnect(t *testing.T) {
 			_, brokers := fake(t, kfake.SeedTopics(1, "t"), kfake.EnableSASL(), kfake.Superuser(name, "relay", "right,=pass"))
 			var secret atomic.Value
 			secret.Store("wrong")
-			h := start(t, brokers, func(o *publisher.Options) {
+			h := start(t, brokers, func(o *setup) {
 				o.SASL = conn.SASL{
 					Mechanism: mechanism, User: "relay",
 					Secret: func(context.Context) (string, error) { return secret.Load().(string), nil },
@@ -33,7 +33,7 @@ func TestSASLSecretIsReadAtEachConnect(t *testing.T) {
 			})
 			h.publish("t", 1, 10)
 			h.p.Flush()
-			h.awaitStats("an error", 5*time.Second, func(s publisher.Stats) bool { return s.LastError != nil })
+			h.awaitStats("an error", 5*time.Second, func(s publisher.State) bool { return s.LastError != nil })
 			if n := h.ackedCount(); n != 0 {
 				t.Errorf("%d acknowledged with a wrong password", n)
 			}
@@ -53,15 +53,15 @@ func TestTLS(t *testing.T) {
 	defer server.Close()
 	_, brokers := fake(t, kfake.SeedTopics(1, "t"), kfake.TLS(&tls.Config{Certificates: server.TLS.Certificates}))
 	trusted := server.Client().Transport.(*http.Transport).TLSClientConfig.RootCAs
-	h := start(t, brokers, func(o *publisher.Options) { o.TLS = secured(&tls.Config{RootCAs: trusted}) })
+	h := start(t, brokers, func(o *setup) { o.TLS = secured(&tls.Config{RootCAs: trusted}) })
 	h.publish("t", 5, 1000)
 	h.drain(10 * time.Second)
 	if n := h.ackedCount(); n != 1000 {
 		t.Errorf("%d acknowledged", n)
 	}
-	bad := start(t, brokers, func(o *publisher.Options) { o.TLS = secured(&tls.Config{}) })
+	bad := start(t, brokers, func(o *setup) { o.TLS = secured(&tls.Config{}) })
 	bad.publish("t", 5, 10)
-	s := bad.awaitStats("an error", 5*time.Second, func(s publisher.Stats) bool { return s.LastError != nil })
+	s := bad.awaitStats("an error", 5*time.Second, func(s publisher.State) bool { return s.LastError != nil })
 	if _, ok := errors.AsType[*tls.CertificateVerificationError](s.LastError); !ok {
 		t.Errorf("with an unknown certificate: %v", s.LastError)
 	}

@@ -41,7 +41,7 @@ const (
 
 	produceKey = 0 // Produce's API key
 
-	allowedPoll = 20 * time.Millisecond // while Options.Allowed returns false
+	allowedPoll = 20 * time.Millisecond // while Hooks.Allowed returns false
 )
 
 // node is a broker that is listed in metadata. Publisher.mu guards it, and its methods need that lock.
@@ -181,7 +181,7 @@ func (s *sender) sendOne(ctx context.Context) bool {
 	return true
 }
 
-// awaitTurn waits until the login is valid, Options.Allowed returns true and the broker's throttling has ended. It then
+// awaitTurn waits until the login is valid, Hooks.Allowed returns true and the broker's throttling has ended. It then
 // marks the request as sent. It returns false if ctx ends.
 func (s *sender) awaitTurn(ctx context.Context, r *request) bool {
 	for {
@@ -500,7 +500,7 @@ func (s *sender) encodeBatch(r *request, partition int32, b *batch) {
 	b.seqs = r.seqs[from:len(r.seqs):len(r.seqs)]
 }
 
-// awaitAllowed waits until Options.Allowed returns true. It returns false if ctx ends.
+// awaitAllowed waits until Hooks.Allowed returns true. It returns false if ctx ends.
 func (s *sender) awaitAllowed(ctx context.Context) bool {
 	for !s.p.opts.Allowed() {
 		if backoff.Sleep(ctx, allowedPoll) != nil {

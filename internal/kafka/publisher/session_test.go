@@ -54,7 +54,7 @@ func TestExactOrderWhileLoginsAreRenewed(t *testing.T) {
 			if name == "encrypted" {
 				front = newTLSFront(t)
 			}
-			h := start(t, brokers, func(o *publisher.Options) {
+			h := start(t, brokers, func(o *setup) {
 				o.Window = 256 << 10
 				o.SASL = login("plain", "relay", password)
 				if front != nil {
@@ -79,7 +79,7 @@ func TestExactOrderWhileLoginsAreRenewed(t *testing.T) {
 				t.Errorf("%d logins", n)
 			}
 			if one == 0 {
-				if err := h.p.Stats().LastError; err != nil {
+				if err := h.p.State().LastError; err != nil {
 					t.Errorf("the renewals are felt: %v", err)
 				}
 			}
@@ -148,7 +148,7 @@ func TestBrokerThatFreezesDuringALoginIsLeft(t *testing.T) {
 	t.Parallel()
 	_, brokers, _ := expiring(t, time.Second, func() {}, kfake.NumBrokers(1), kfake.SeedTopics(3, "t"))
 	var g gate
-	h := start(t, brokers, func(o *publisher.Options) { o.Dialer, o.SASL = g.dial, login("plain", "relay", password) })
+	h := start(t, brokers, func(o *setup) { o.Dialer, o.SASL = g.dial, login("plain", "relay", password) })
 	h.publish("t", 30, 30)
 	h.drain(20 * time.Second)
 	time.Sleep(1200 * time.Millisecond)
@@ -174,7 +174,7 @@ func TestPermissionToSendIsAskedForAfterALogin(t *testing.T) {
 			allowed.Store(false)
 		}
 	}, kfake.NumBrokers(1), kfake.SeedTopics(1, "t"))
-	h := start(t, brokers, func(o *publisher.Options) {
+	h := start(t, brokers, func(o *setup) {
 		o.SASL = login("plain", "relay", password)
 		o.Idle = time.Hour // the login of the other connection is not renewed
 		o.Allowed = allowed.Load
@@ -297,12 +297,12 @@ func TestEndOfAnIdleConnectionIsNoNews(t *testing.T) {
 	_, brokers := fake(t, kfake.NumBrokers(1), kfake.SeedTopics(1, "t"))
 	var g gate
 	said := &heard{Handler: slog.NewTextHandler(t.Output(), nil)}
-	h := start(t, brokers, func(o *publisher.Options) { o.Dialer, o.Logger, o.Idle = g.dial, slog.New(said), time.Hour })
+	h := start(t, brokers, func(o *setup) { o.Dialer, o.Logger, o.Idle = g.dial, slog.New(said), time.Hour })
 	h.publish("t", 1, 1)
 	h.drain(20 * time.Second)
 	for n := 1; n < 20; n++ {
 		g.end()
-		h.awaitStats("the end of the connection", patience, func(s publisher.Stats) bool { return len(s.Connected) == 0 })
+		h.awaitStats("the end of the connection", patience, func(s publisher.State) bool { return len(s.Connected) == 0 })
 		elapsed := sandbox.Stopwatch()
 		h.publish("t", 1, 1)
 		h.p.Flush()
@@ -311,7 +311,7 @@ func TestEndOfAnIdleConnectionIsNoNews(t *testing.T) {
 			t.Errorf("record behind the end of the connection took %v", d)
 		}
 	}
-	if s := h.p.Stats(); s.LastError != nil {
+	if s := h.p.State(); s.LastError != nil {
 		t.Errorf("error %v", s.LastError)
 	}
 	if w := said.warnings(); len(w) > 0 {
@@ -330,7 +330,7 @@ func TestBrokerThatStopsReadingIsLeft(t *testing.T) {
 		t.Fatal(err)
 	}
 	var g gate
-	h := start(t, brokers, func(o *publisher.Options) { o.Dialer, o.Window = g.dial, 64<<20 })
+	h := start(t, brokers, func(o *setup) { o.Dialer, o.Window = g.dial, 64<<20 })
 	h.publish("t", 30, 30)
 	h.drain(20 * time.Second)
 	release := g.hold()
@@ -386,7 +386,7 @@ func TestHalfAnAnswerIsNotWaitedForForEver(t *testing.T) {
 	t.Parallel()
 	_, brokers := fake(t, kfake.NumBrokers(1), kfake.SeedTopics(1, "t"))
 	var half atomic.Bool
-	h := start(t, brokers, func(o *publisher.Options) {
+	h := start(t, brokers, func(o *setup) {
 		o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
 			c, err := new(net.Dialer).DialContext(ctx, network, addr)
 			return &halving{Conn: c, half: &half, closed: make(chan struct{})}, err
@@ -457,7 +457,7 @@ func TestAnswerWithAReasonForEachOfManyRecords(t *testing.T) {
 		return answer, nil, true
 	})
 	var allowed atomic.Bool
-	h := start(t, brokers, func(o *publisher.Options) { o.MaxBatch, o.Window, o.Allowed = 1<<20, 32<<20, allowed.Load })
+	h := start(t, brokers, func(o *setup) { o.MaxBatch, o.Window, o.Allowed = 1<<20, 32<<20, allowed.Load })
 	for range 20_000 { // what was taken before the others came, and a full batch behind it
 		h.seq++
 		r := record("t", "", h.seq)
@@ -469,7 +469,7 @@ func TestAnswerWithAReasonForEachOfManyRecords(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
 	if err := h.p.Drain(ctx); err != nil {
-		t.Errorf("after %d refusals: %v; last error %v", refusals.Load(), err, h.p.Stats().LastError)
+		t.Errorf("after %d refusals: %v; last error %v", refusals.Load(), err, h.p.State().LastError)
 	}
 	if refusals.Load() == 0 {
 		t.Error("no batch was large enough")

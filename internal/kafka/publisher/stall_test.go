@@ -12,7 +12,7 @@ import (
 // knownTopic returns a publisher that is not running, with a topic whose partitions have these leaders.
 func knownTopic(t *testing.T, leaders ...int32) (*Publisher, *topic) {
 	t.Helper()
-	p, err := New(Options{Brokers: []string{"unused:9092"}, Acked: func([]uint64) {}, Poisoned: func(*PoisonError) {}})
+	p, err := New(Options{Brokers: []string{"unused:9092"}}, IgnoringHooks())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -115,12 +115,12 @@ func TestPartitionLeftBehindWithoutAnErrorStalls(t *testing.T) {
 	}
 	resumed := time.Now().Add(time.Hour) // time without any acknowledgement does not count
 	for flowing := time.Duration(0); flowing <= leftBehindAfter+leftBehindEvery; flowing += leftBehindEvery {
-		if stalled := p.Stats().Stalled; len(stalled) > 0 {
+		if stalled := p.State().Stalls; len(stalled) > 0 {
 			t.Fatalf("stalled before %v: %+v", flowing, stalled)
 		}
 		p.stallLeftBehindLocked(resumed.Add(flowing))
 	}
-	if stalled := p.Stats().Stalled; len(stalled) != 2 {
+	if stalled := p.State().Stalls; len(stalled) != 2 {
 		t.Errorf("stalled: %+v", stalled)
 	}
 }

@@ -10,43 +10,22 @@ import (
 
 	"outbox-relay/internal/kafka/conn"
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/sink"
 )
 
-// Stats is the state of a [Publisher] at one moment, for /readyz and /status.
-type Stats struct {
-	// InFlightRecords and InFlightBytes count what is accepted and not acknowledged. The bytes are memory, as
-	// Options.Window counts it.
-	InFlightRecords int
-	InFlightBytes   int64
-	// ParkedKeys counts the keys whose records become dead letters; see [Parking].
-	ParkedKeys int
-	// OldestAge is how long the oldest record in flight has waited, or 0.
-	OldestAge time.Duration
-	// AgeRatio is the highest age of a record, waiting or acknowledged in the last five minutes, as a fraction of the age
-	// at which its topic deletes or rejects records. Only records under [KeepAll] count.
-	AgeRatio float64
-	// Warnings name the topics whose records have reached half that age, and a quota. They say what to do.
-	Warnings []problem.Problem
-	// Throttled is set if a broker has enforced a quota in the last 30 seconds.
-	Throttled bool
-	// Stalled are the topics with records that cannot be published now, sorted by name.
-	Stalled []Stall
-	// Halted are the poison records that have halted a partition.
-	Halted []*PoisonError
-	// Connected are the addresses of the brokers with an open produce connection.
-	Connected []string
-	// Brokers is the most brokers that metadata has shown, as running or as the replicas of a partition.
-	Brokers int
-	// NoProducerID is why there is no producer id, the first thing that the publisher requests. It is nil until an
-	// attempt fails, and once there is an id.
-	NoProducerID error
-	// LastAnswer is when a broker last responded, or zero. By default a broker is pinged after 5 s of silence, so a time
-	// over 10 s ago means that Kafka is unreachable, even if there is nothing to send.
-	LastAnswer time.Time
-	// LastError is the latest error, or nil. It may have been resolved long ago. A completed change of
-	// leader does not count.
-	LastError   error
+// state is what the publisher knows at one moment, for Stats and the metrics.
+type state struct {
+	// Stalled and Silent are not set yet, and LastError may have been resolved long ago. Unreachable is why there is no
+	// producer id, the first thing that the publisher requests.
+	sink.Stats
+
 	LastErrorAt time.Time
+	// Stalls are the topics with records that cannot be published now, sorted by name.
+	Stalls []Stall
+	// AgeRatio is the highest age of a record, waiting or acknowledged in the last five minutes, as a fraction of the
+	// age at which its topic deletes or rejects records. Only records under [KeepAll] count.
+	AgeRatio float64
+	Brokers  int // see Publisher.brokers
 }
 
 // Stall describes a stalled topic.
@@ -61,18 +40,43 @@ type Stall struct {
 	Err error
 }
 
-// Stats returns the current state. It holds the lock briefly.
-func (p *Publisher) Stats() Stats {
+// Stats returns the current state, with the steps that resolve each stall. It holds the lock briefly.
+//
+// LastError is nil once the publisher has recovered from that error. By default a broker is pinged after 5 s of
+// silence, so a LastAnswer over 10 s ago means that Kafka is unreachable, even if there is nothing to send.
+func (p *Publisher) Stats() sink.Stats {
+	s := p.state()
+	if s.recovered(time.Now()) {
+		s.LastError = nil
+	}
+	s.Silent = len(s.Connected) == 0 && s.LastErrorAt.After(s.LastAnswer) && errors.As(s.LastError, new(*conn.Error))
+
+	for _, stall := range s.Stalls {
+		s.Stalled = append(s.Stalled, p.opts.stallProblem(stall, s.Brokers))
+	}
+	return s.Stats
+}
+
+// recovered reports whether the last error is over: a broker has responded since, every record that was waiting at the
+// time is acknowledged, and nothing holds back newer records.
+func (s *state) recovered(now time.Time) bool {
+	hindered := len(s.Stalls) > 0 || s.Throttled || s.Unreachable != nil
+	return !hindered && s.LastAnswer.After(s.LastErrorAt) && s.OldestAge < now.Sub(s.LastErrorAt)
+}
+
+// state collects the current state under the lock.
+func (p *Publisher) state() state {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now := time.Now()
 
-	s := Stats{
-		InFlightRecords: p.outstanding + p.txn.uncommittedLocked(), InFlightBytes: p.chunks.used + p.chunks.uncounted,
-		Brokers:      p.brokers,
-		NoProducerID: p.producerIDErr, LastAnswer: p.respondedAt, LastError: p.lastErr, LastErrorAt: p.lastErrAt,
+	s := state{
+		Records: p.outstanding + p.txn.uncommittedLocked(), Bytes: p.chunks.used + p.chunks.uncounted,
+		Unreachable: p.producerIDErr, LastAnswer: p.respondedAt, LastError: p.lastErr, LastErrorAt: p.lastErrAt,
+		Brokers:   p.brokers,
+		Connected: []string{}, // nil would mean a sink without brokers
 	}
-	if s.InFlightRecords > 0 {
+	if s.Records > 0 {
 		s.OldestAge = p.txn.oldestAgeLocked(now)
 	}
 	if p.txn != nil {
@@ -105,9 +109,6 @@ func (p *Publisher) Stats() Stats {
 		}
 		stall := Stall{Topic: t.name}
 		for _, part := range t.parts {
-			if part.halted != nil {
-				s.Halted = append(s.Halted, part.halted)
-			}
 			if len(part.queue) > 0 {
 				s.OldestAge = max(s.OldestAge, now.Sub(part.queue[0].openedAt))
 			} else if !part.awaitsMarker {
@@ -130,7 +131,7 @@ func (p *Publisher) Stats() Stats {
 			stall.Reason, stall.Since, stall.Err = StallProducerID, p.lastErrAt, p.producerIDErr
 		}
 		if stall.Reason != "" {
-			s.Stalled = append(s.Stalled, stall)
+			s.Stalls = append(s.Stalls, stall)
 		}
 	}
 
@@ -144,10 +145,10 @@ func (p *Publisher) Stats() Stats {
 
 	slices.Sort(s.Connected)
 	slices.SortFunc(s.Warnings, func(a, b problem.Problem) int { return strings.Compare(a.What, b.What) })
-	slices.SortFunc(s.Stalled, func(a, b Stall) int { return strings.Compare(a.Topic, b.Topic) })
+	slices.SortFunc(s.Stalls, func(a, b Stall) int { return strings.Compare(a.Topic, b.Topic) })
 
 	// A change of leader is routine. It is over once no record from before the error is waiting.
-	if len(s.Stalled) == 0 && s.OldestAge < now.Sub(s.LastErrorAt) && leaderMoved(s.LastError) {
+	if len(s.Stalls) == 0 && s.OldestAge < now.Sub(s.LastErrorAt) && leaderMoved(s.LastError) {
 		s.LastError, s.LastErrorAt = nil, time.Time{}
 	}
 	return s
@@ -165,7 +166,7 @@ func (part *partition) stuckSince() time.Time {
 	return part.queue[0].openedAt
 }
 
-// noteErrorLocked records an error for [Stats], and as the cause of a stall that follows.
+// noteErrorLocked records an error for Stats, and as the cause of a stall that follows.
 func (p *Publisher) noteErrorLocked(err error) {
 	p.lastErr, p.lastErrAt = err, time.Now()
 	if e, ok := errors.AsType[*conn.Error](err); ok {

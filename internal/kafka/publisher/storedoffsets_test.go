@@ -7,13 +7,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 
 	"outbox-relay/internal/kafka/conn"
-	"outbox-relay/internal/kafka/publisher"
 	"outbox-relay/internal/problem/loss"
 )
 
 // publishFive runs a publisher that sends five records to each topic in turn.
 func publishFive(t *testing.T, brokers []string, cluster *conn.Identity, topics ...string) *harness {
-	h := start(t, brokers, func(o *publisher.Options) { o.Cluster = cluster })
+	h := start(t, brokers, func(o *setup) { o.Cluster = cluster })
 	for _, topic := range topics {
 		h.publish(topic, 1, 5)
 		h.drain(patience)
@@ -35,7 +34,7 @@ func TestATruncationBetweenTwoProcessesIsReportedOnce(t *testing.T) {
 	next.Topics.Load(first.Topics.State())
 	next.Topics.LoadOffsets(ahead)
 
-	h := start(t, brokers, func(o *publisher.Options) {
+	h := start(t, brokers, func(o *setup) {
 		report := o.Lost
 		o.Cluster = next
 		o.Lost = func(l loss.Loss) {
@@ -65,7 +64,7 @@ func TestEachRecreationOfAQuietTopicIsReportedOnce(t *testing.T) {
 
 	for range 2 {
 		mustDo(t, cluster.DeleteTopic("t"), cluster.CreateTopic("t", 1, nil))
-		h := start(t, brokers, func(o *publisher.Options) { o.Cluster = shared })
+		h := start(t, brokers, func(o *setup) { o.Cluster = shared })
 		shared.Topics.AwaitSurvey(ctxTimeout(t, patience))
 		h.wantLoss(loss.KafkaTruncated, "t")
 		mustDo(t, h.stop())

@@ -47,11 +47,11 @@ func TestASurveyIsConfirmedOnlyIfItLeavesNothingOpen(t *testing.T) {
 			})
 
 			losses := 0
-			o := Options{Brokers: []string{broker.Addr()}, Acked: func([]uint64) {}, Poisoned: func(*PoisonError) {}}
+			hooks := IgnoringHooks()
 			if !c.silent {
-				o.Lost = func(loss.Loss) { losses++ }
+				hooks.Lost = func(loss.Loss) { losses++ }
 			}
-			p, err := New(o)
+			p, err := New(Options{Brokers: []string{broker.Addr()}}, hooks)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -10,7 +10,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"outbox-relay/internal/kafka/conn"
+	"outbox-relay/internal/poison"
 	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/sink"
 )
 
 // tailsRig has a publisher that is not running, and a broker in memory with one partition of the topic t. It must be
@@ -46,9 +48,8 @@ func newTailsRig(t *testing.T, bound int64) *tailsRig {
 		return resp, nil, true
 	})
 
-	r.p, err = New(Options{
-		Brokers: r.broker.ListenAddrs(), Dialer: network.DialContext,
-		Acked: func([]uint64) {}, Poisoned: func(*PoisonError) {}, Lost: func(loss.Loss) { r.losses++ },
+	r.p, err = New(Options{Brokers: r.broker.ListenAddrs(), Dialer: network.DialContext}, sink.Hooks{
+		Acked: func([]uint64) {}, Poisoned: func(*poison.Poison) {}, Lost: func(loss.Loss) { r.losses++ },
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -9,7 +9,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"outbox-relay/internal/kafka/conn"
-	"outbox-relay/internal/kafka/publisher"
 	"outbox-relay/internal/problem/loss"
 )
 
@@ -65,7 +64,7 @@ func TestAQuietPartitionIsComparedBeforeRowsAreDeleted(t *testing.T) {
 				t.Parallel()
 				cluster, brokers := fake(t, kfake.SeedTopics(1, "t"))
 				known := new(conn.Identity)
-				share := func(o *publisher.Options) { o.Cluster = known }
+				share := func(o *setup) { o.Cluster = known }
 				h := start(t, brokers, share)
 				h.publish("t", 1, 5)
 				h.drain(patience)
@@ -101,7 +100,7 @@ func TestSurveysWithoutAnElectionAskForNoEnds(t *testing.T) {
 	publishFive(t, brokers, known, "t", "other")
 
 	asked := serveEnds(t, cluster)
-	start(t, brokers, func(o *publisher.Options) { o.Cluster = known })
+	start(t, brokers, func(o *setup) { o.Cluster = known })
 	for range 5 {
 		awaitPermit(t, known)
 	}
@@ -117,7 +116,7 @@ func TestALeaderThatShowsNoEndDoesNotStopTheCleanup(t *testing.T) {
 	publishFive(t, brokers, known, "t")
 
 	cluster.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.ListOffsets}, Err: kerr.UnknownServerError, Count: -1})
-	h := start(t, brokers, func(o *publisher.Options) { o.Cluster = known })
+	h := start(t, brokers, func(o *setup) { o.Cluster = known })
 	awaitPermit(t, known)
 	h.wantLoss("")
 }

@@ -54,7 +54,7 @@ func (h *harness) to(partition int32) {
 
 func TestBrokerThatAsksForAnHourDoesNotHoldRecordsForAnHour(t *testing.T) {
 	t.Parallel()
-	h := start(t, throttling(t, func() {}), func(o *publisher.Options) { o.MaxThrottle = 100 * time.Millisecond })
+	h := start(t, throttling(t, func() {}), func(o *setup) { o.MaxThrottle = 100 * time.Millisecond })
 	h.to(0)
 	h.awaitAcked(1, time.Minute)
 	h.to(1)
@@ -66,7 +66,7 @@ func TestBrokerThatAsksForAnHourDoesNotHoldRecordsForAnHour(t *testing.T) {
 func TestPermissionToSendIsAskedForAfterAThrottledPause(t *testing.T) {
 	t.Parallel()
 	var acked, asked, allowed atomic.Bool
-	h := start(t, throttling(t, func() {}), func(o *publisher.Options) {
+	h := start(t, throttling(t, func() {}), func(o *setup) {
 		o.MaxThrottle = 100 * time.Millisecond
 		tell := o.Acked
 		o.Acked = func(seqs []uint64) { acked.Store(true); tell(seqs) }
@@ -81,7 +81,9 @@ func TestPermissionToSendIsAskedForAfterAThrottledPause(t *testing.T) {
 	h.to(0)
 	h.awaitAcked(1, time.Minute)
 	h.to(1)
-	h.awaitStats("the sender has asked whether it may send", time.Minute, func(publisher.Stats) bool { return asked.Load() })
+	h.awaitStats("the sender has asked whether it may send", time.Minute, func(publisher.State) bool {
+		return asked.Load()
+	})
 	if n := h.ackedCount(); n != 1 {
 		t.Errorf("%d records are acknowledged while sending is not allowed, want 1", n)
 	}
@@ -125,7 +127,7 @@ func TestPauseThatMeetsARequestUnderWayDoesNotHoldItsSenderUp(t *testing.T) {
 		close(received)
 		<-writes // of the second request
 	})
-	h := start(t, brokers, func(o *publisher.Options) {
+	h := start(t, brokers, func(o *setup) {
 		o.MaxThrottle = 100 * time.Millisecond
 		o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
 			c, err := new(net.Dialer).DialContext(ctx, network, addr)
@@ -159,7 +161,7 @@ func TestAQuotaIsNamedInTheWarnings(t *testing.T) {
 	t.Parallel()
 	h := start(t, throttling(t, func() {}), nil)
 	h.to(0)
-	h.awaitStats("a warning names the quota", time.Minute, func(s publisher.Stats) bool {
+	h.awaitStats("a warning names the quota", time.Minute, func(s publisher.State) bool {
 		return len(s.Warnings) == 1 && strings.Contains(s.Warnings[0].Line(), "producer_byte_rate")
 	})
 }

@@ -31,7 +31,7 @@ const (
 	oldAgeRatio = 0.5
 	// assumedRetention is Kafka's default retention.ms. It applies if a topic's settings cannot be read.
 	assumedRetention = 7 * 24 * time.Hour
-	// ageMemory is how long an acknowledged record counts in [Stats], so that a scrape sees a short backlog.
+	// ageMemory is how long an acknowledged record counts in Stats, so that a scrape sees a short backlog.
 	ageMemory = 5 * time.Minute
 	// ageRefresh is how often the limits of a topic are read during its warning, which a higher limit ends.
 	ageRefresh = 3 * time.Second

@@ -95,14 +95,14 @@ func TestChosenTimestampsDoNotExpireWithoutAWarning(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			topic, registry, log := k.NewTopic(t, 1, c.config), prometheus.NewRegistry(), &lockedBuffer{}
-			h := start(t, k.Addrs(), func(o *publisher.Options) {
+			h := start(t, k.Addrs(), func(o *setup) {
 				o.Registerer, o.Logger = registry, slog.New(slog.NewTextHandler(log, nil))
 			})
 			for _, age := range []time.Duration{44 * time.Minute, 45 * time.Minute, 0} {
 				h.sendAged(topic, 0, age)
 				h.drain(patience)
 			}
-			want, warnings := min(len(c.setting), 1), h.p.Stats().Warnings
+			want, warnings := min(len(c.setting), 1), h.p.State().Warnings
 			if len(warnings) != want || want == 1 && !containsAll(warnings[0].Line(), topic, c.setting, "kafka.timestamp") {
 				t.Errorf("warnings: %v", warnings)
 			}
@@ -127,10 +127,10 @@ func TestAHigherRetentionEndsTheAgeWarning(t *testing.T) {
 	t.Parallel()
 	k := sandbox.SharedKafka(t)
 	topic := k.NewTopic(t, 1, map[string]string{"retention.ms": oneHour})
-	h := start(t, k.Addrs(), func(*publisher.Options) {})
+	h := start(t, k.Addrs(), func(*setup) {})
 	h.sendAged(topic, 0, 45*time.Minute)
 	h.drain(patience)
-	if warnings := h.p.Stats().Warnings; len(warnings) != 1 {
+	if warnings := h.p.State().Warnings; len(warnings) != 1 {
 		t.Fatalf("warnings: %v", warnings)
 	}
 	admin, err := k.Admin()
@@ -138,12 +138,12 @@ func TestAHigherRetentionEndsTheAgeWarning(t *testing.T) {
 	defer admin.Close()
 	forEver := map[string]*string{"retention.ms": new("-1")}
 	sandbox.Require(t, admin.AlterConfig(sarama.TopicResource, topic, forEver, false))
-	if !sandbox.Within(30*time.Second, func() bool { return len(h.p.Stats().Warnings) == 0 }) {
-		t.Errorf("the warning stays: %v", h.p.Stats().Warnings)
+	if !sandbox.Within(30*time.Second, func() bool { return len(h.p.State().Warnings) == 0 }) {
+		t.Errorf("the warning stays: %v", h.p.State().Warnings)
 	}
 }
 
-func publishTimeForRule0(o *publisher.Options) {
+func publishTimeForRule0(o *setup) {
 	o.Stamping = func(_ string, rule int32) publisher.Stamping {
 		if rule == 0 {
 			return publisher.RenewAll
@@ -171,7 +171,7 @@ func TestPublishTimeKeepsABacklogFromExpiring(t *testing.T) {
 			t.Errorf("record %d has the timestamp %v", g.seq, g.msg.Timestamp)
 		}
 	}
-	if w := h.p.Stats().Warnings; len(w) > 0 {
+	if w := h.p.State().Warnings; len(w) > 0 {
 		t.Errorf("warnings: %v", w)
 	}
 }
@@ -195,7 +195,7 @@ func TestPublishTimeDoesNotAgeDuringAnOutage(t *testing.T) {
 }
 
 // defaultStamping undoes the harness's choice to keep all timestamps.
-func defaultStamping(o *publisher.Options) { o.Stamping = nil }
+func defaultStamping(o *setup) { o.Stamping = nil }
 
 // expectRenewed publishes records of the given ages in one batch. Those in renewed must get the current time, and the
 // others must keep their own.
@@ -219,7 +219,7 @@ func (h *harness) expectRenewed(topic string, ages []time.Duration, renewed ...t
 			h.t.Errorf("the record of age %v has the timestamp %v", ages[g.seq-first], g.msg.Timestamp)
 		}
 	}
-	if s := h.p.Stats(); len(s.Warnings) > 0 || s.AgeRatio > 0 {
+	if s := h.p.State(); len(s.Warnings) > 0 || s.AgeRatio > 0 {
 		h.t.Errorf("the age ratio is %v, with the warnings %v", s.AgeRatio, s.Warnings)
 	}
 }
@@ -245,7 +245,7 @@ func TestARecordThatIsTooOldForItsTopicGetsTheCurrentTime(t *testing.T) {
 			for range 2 { // before and after the topic's limits are known
 				h.expectRenewed(topic, []time.Duration{young, ancient, 0, aging}, c.renewed...)
 			}
-			if err := h.p.Stats().LastError; errors.Is(err, sarama.ErrInvalidTimestamp) {
+			if err := h.p.State().LastError; errors.Is(err, sarama.ErrInvalidTimestamp) {
 				t.Errorf("the broker had to reject a record: %v", err)
 			}
 		})

@@ -28,8 +28,9 @@ func TestMissingTopicStallsAloneAndRecovers(t *testing.T) {
 	h.p.Flush()
 	h.awaitAcked(900, 10*time.Second)
 	h.awaitInFlight(100)
-	s := h.awaitStats("the stall", 5*time.Second, func(s publisher.Stats) bool { return len(s.Stalled) == 1 })
-	if s.Stalled[0].Topic != "missing" || s.Stalled[0].Reason != publisher.StallMissing || s.InFlightRecords != 100 || s.OldestAge <= 0 {
+	s := h.awaitStats("the stall", 5*time.Second, func(s publisher.State) bool { return len(s.Stalls) == 1 })
+	if s.Stalls[0].Topic != "missing" || s.Stalls[0].Reason != publisher.StallMissing ||
+		s.Records != 100 || s.OldestAge <= 0 {
 		t.Errorf("%+v", s)
 	}
 	if err := cluster.CreateTopic("missing", 2, nil); err != nil {
@@ -43,7 +44,7 @@ func TestMissingTopicStallsAloneAndRecovers(t *testing.T) {
 func TestMissingTopicFillsTheWindowAndRecovers(t *testing.T) {
 	t.Parallel()
 	cluster, brokers := fake(t, kfake.SeedTopics(1, "there"))
-	h := start(t, brokers, func(o *publisher.Options) { o.Window = 64 << 10 })
+	h := start(t, brokers, func(o *setup) { o.Window = 64 << 10 })
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -51,7 +52,7 @@ func TestMissingTopicFillsTheWindowAndRecovers(t *testing.T) {
 			h.publish("missing", 10, 1)
 		}
 	}()
-	h.awaitStats("a full window", 10*time.Second, func(s publisher.Stats) bool { return s.InFlightBytes > 56<<10 })
+	h.awaitStats("a full window", 10*time.Second, func(s publisher.State) bool { return s.Bytes > 56<<10 })
 	if used, _ := h.p.Memory(); used > 128<<10 {
 		t.Errorf("%d bytes in use with a window of 64 KiB", used)
 	}
@@ -85,8 +86,9 @@ func TestTopicWithoutPermissionStallsAndRecovers(t *testing.T) {
 	fault := cluster.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Metadata}, Topic: "t", Err: kerr.TopicAuthorizationFailed, Count: -1})
 	h := start(t, brokers, nil)
 	h.publish("t", 10, 10)
-	h.awaitStats("the stall", 5*time.Second, func(s publisher.Stats) bool {
-		return len(s.Stalled) == 1 && s.Stalled[0].Reason == publisher.StallNotAuthorized && errors.Is(s.LastError, sarama.ErrTopicAuthorizationFailed)
+	h.awaitStats("the stall", 5*time.Second, func(s publisher.State) bool {
+		return len(s.Stalls) == 1 && s.Stalls[0].Reason == publisher.StallNotAuthorized &&
+			errors.Is(s.LastError, sarama.ErrTopicAuthorizationFailed)
 	})
 	fault.Remove()
 	h.drain(10 * time.Second)
@@ -97,7 +99,7 @@ func TestCreatesMissingTopics(t *testing.T) {
 	t.Parallel()
 	k := sandbox.SharedKafka(t)
 	topic := uniqueTopic(t)
-	h := start(t, k.Addrs(), func(o *publisher.Options) {
+	h := start(t, k.Addrs(), func(o *setup) {
 		o.CreateTopics = publisher.CreateTopics{Enabled: true, Partitions: 5, ReplicationFactor: 1, Configs: map[string]string{"max.message.bytes": "5000"}}
 	})
 	h.publish(topic, 20, 300)
@@ -126,12 +128,12 @@ func TestCreationThatFailsIsNamed(t *testing.T) {
 	t.Parallel()
 	k := sandbox.SharedKafka(t)
 	topic := uniqueTopic(t)
-	h := start(t, k.Addrs(), func(o *publisher.Options) {
+	h := start(t, k.Addrs(), func(o *setup) {
 		o.CreateTopics = publisher.CreateTopics{Enabled: true, Partitions: 1, ReplicationFactor: 3}
 	})
 	h.publish(topic, 1, 1)
-	h.awaitStats("the stall", 10*time.Second, func(s publisher.Stats) bool {
-		return len(s.Stalled) == 1 && s.Stalled[0].Reason == publisher.StallCreation && s.LastError != nil
+	h.awaitStats("the stall", 10*time.Second, func(s publisher.State) bool {
+		return len(s.Stalls) == 1 && s.Stalls[0].Reason == publisher.StallCreation && s.LastError != nil
 	})
 }
 
@@ -140,7 +142,7 @@ func TestAdoptsMorePartitionsWithoutReordering(t *testing.T) {
 	t.Parallel()
 	k := sandbox.SharedKafka(t)
 	topic := k.NewTopic(t, 2, nil)
-	h := start(t, k.Addrs(), func(o *publisher.Options) { o.Window = 256 << 10 })
+	h := start(t, k.Addrs(), func(o *setup) { o.Window = 256 << 10 })
 	h.publish(topic, 40, 5000)
 	growTopic(t, k.Addrs(), topic, 7)
 	stop := time.Now().Add(10 * time.Second)
@@ -187,7 +189,7 @@ func TestNewPartitionsWaitForTheOldOnes(t *testing.T) {
 	h.p.Flush()
 	growTopic(t, brokers, "t", 7)
 	h.p.Refresh("t")
-	h.awaitStats("the new partitions", 10*time.Second, func(publisher.Stats) bool { return h.p.KnownPartitions("t") == 7 })
+	h.awaitStats("the new partitions", 10*time.Second, func(publisher.State) bool { return h.p.KnownPartitions("t") == 7 })
 	h.publish("t", 40, 500)
 	h.p.Flush()
 	if err := fault.Wait(t.Context(), 10); err != nil {
@@ -278,8 +280,8 @@ func TestTopicDeletedAndCreatedAgain(t *testing.T) {
 			if err := admin.DeleteTopic(topic); err != nil {
 				t.Fatal(err)
 			}
-			h.awaitStats("the stall", 20*time.Second, func(s publisher.Stats) bool {
-				if len(s.Stalled) == 1 && s.Stalled[0].Reason == publisher.StallMissing {
+			h.awaitStats("the stall", 20*time.Second, func(s publisher.State) bool {
+				if len(s.Stalls) == 1 && s.Stalls[0].Reason == publisher.StallMissing {
 					return true
 				}
 				h.publish(topic, 40, 20)
@@ -329,7 +331,7 @@ func TestTopicLabelsAreBounded(t *testing.T) {
 	t.Parallel()
 	_, brokers := fake(t, kfake.SeedTopics(1, "a", "b", "c", "d"))
 	registry := prometheus.NewRegistry()
-	h := start(t, brokers, func(o *publisher.Options) { o.Registerer, o.TopicsLimit = registry, 2 })
+	h := start(t, brokers, func(o *setup) { o.Registerer, o.TopicsLimit = registry, 2 })
 	for i, topic := range []string{"a", "b", "c", "d"} {
 		h.publish(topic, 1, i+1)
 	}
@@ -358,7 +360,8 @@ func TestTopicLabelsAreBounded(t *testing.T) {
 	if err := h.stop(); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := publisher.New(publisher.Options{Brokers: brokers, Registerer: registry, Acked: func([]uint64) {}, Poisoned: func(*publisher.PoisonError) {}}); err != nil {
+	o := publisher.Options{Brokers: brokers, Registerer: registry}
+	if _, err := publisher.New(o, publisher.IgnoringHooks()); err != nil {
 		t.Errorf("a second publisher on the registry: %v", err)
 	}
 }

@@ -7,7 +7,10 @@ import (
 	"math"
 	"time"
 
+	"outbox-relay/checkpoint"
+	"outbox-relay/checkpoint/kafkastore"
 	"outbox-relay/internal/kafka/txn"
+	"outbox-relay/internal/sink"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/router"
@@ -40,6 +43,32 @@ const (
 // errUnknownOutcome aborts a transaction whose sequence numbers are no longer known.
 var errUnknownOutcome = errors.New("a batch was refused after an attempt with an unknown outcome")
 
+// Transactional is a [Publisher] that delivers exactly once: each Kafka transaction holds records and the checkpoint
+// after them. The records become visible to read_committed consumers at the commit, and Hooks.Acked is not called.
+//
+// It is a type of its own because the relay chooses exactly-once for any sink that implements [sink.Transactional].
+type Transactional struct {
+	*Publisher
+
+	name  string // the relay's name, from which the key of the checkpoint's record is made
+	topic string // the checkpoint topic
+}
+
+var _ sink.Transactional = (*Transactional)(nil)
+
+// NewTransactional is like [New]. o.Coordinator must come from the session's [kafkastore.Store], and name and topic
+// are that store's relay name and checkpoint topic.
+func NewTransactional(o Options, hooks sink.Hooks, name, topic string) (*Transactional, error) {
+	if o.Coordinator == nil || name == "" || topic == "" {
+		return nil, errors.New("kafka: transactions need a Coordinator, a relay name and a checkpoint topic")
+	}
+	p, err := newPublisher(o, hooks)
+	if err != nil {
+		return nil, err
+	}
+	return &Transactional{Publisher: p, name: name, topic: topic}, nil
+}
+
 // transaction is the transactional state of a [Publisher]. Its goroutine, run, takes the first epoch, adds partitions
 // to each Kafka transaction, and aborts a transaction that has failed. Commit runs in the caller's goroutine.
 //
@@ -51,7 +80,7 @@ type transaction struct {
 	coordinator *txn.Coordinator
 	id          string
 	wake        chan struct{} // wakes run
-	due         chan struct{} // see Publisher.Due
+	due         chan struct{} // see Transactional.Due
 
 	// Publisher.mu guards the remaining fields.
 	joining    []*partition // the partitions that wait to join the transaction
@@ -76,16 +105,29 @@ func newTransaction(p *Publisher, c *txn.Coordinator) *transaction {
 }
 
 // Due returns a channel that receives when the open transaction should be cut: it has records and was flushed, or it is
-// large or old. It requires Options.Coordinator.
-func (p *Publisher) Due() <-chan struct{} { return p.txn.due }
+// large or old.
+func (t *Transactional) Due() <-chan struct{} { return t.txn.due }
 
-// Cut ends the open transaction: it adds rec, the checkpoint, to that transaction and starts the next one. The records
-// published before Cut and rec become visible together or not at all; Commit returns nil once they are. Later records
+// Cut ends the open transaction: it adds the checkpoint c to that transaction and starts the next one. The records
+// published before Cut and c become visible together or not at all; Commit returns nil once they are. Later records
 // are sent only after that.
 //
 // Cut does not block. It must not run concurrently with Publish, and each Cut is followed by one Commit on the same
-// goroutine. It fails if rec is poison or the previous transaction is not committed.
-func (p *Publisher) Cut(rec *router.Record) error {
+// goroutine. It fails if Kafka can never accept the checkpoint, or if the previous transaction is not committed.
+func (t *Transactional) Cut(c *checkpoint.Checkpoint) error {
+	value, err := checkpoint.Marshal(c)
+	if err != nil {
+		return err
+	}
+
+	// This is the record that the store itself would write, so the store's Load finds it.
+	return t.cut(&router.Record{
+		Topic: t.topic, Partition: 0, Key: kafkastore.Key(t.name), Value: value, TimestampMillis: time.Now().UnixMilli(),
+	})
+}
+
+// cut ends the open transaction with rec, the record of its checkpoint.
+func (p *Publisher) cut(rec *router.Record) error {
 	p.mu.Lock()
 	defer p.unlockAndRunCallbacks()
 
@@ -117,7 +159,8 @@ func (p *Publisher) Cut(rec *router.Record) error {
 // Commit waits until the transaction that was cut is in the log, and commits it. On Kafka 4.3 and later it also waits
 // for the markers. After an error of ctx the outcome is unknown. Any other error means that the publisher has ended,
 // and wraps the [*FatalError] that ended it.
-func (p *Publisher) Commit(ctx context.Context) error {
+func (t *Transactional) Commit(ctx context.Context) error {
+	p := t.Publisher
 	if err := p.awaitAcked(ctx); err != nil {
 		return err
 	}
@@ -129,7 +172,7 @@ func (p *Publisher) Commit(ctx context.Context) error {
 	}
 	if err := p.txn.retryRefused(ctx, commit); err != nil {
 		if ctx.Err() != nil {
-			return err
+			return sinkError(err)
 		}
 
 		p.mu.Lock()
@@ -152,13 +195,13 @@ func (p *Publisher) Commit(ctx context.Context) error {
 		p.adoptProducerLocked(producer)
 	}
 
-	for _, t := range p.topics {
-		if t.uncommittedRecords > 0 {
-			t.metrics.records.Add(float64(t.uncommittedRecords))
-			t.metrics.bytes.Add(float64(t.uncommittedBytes))
-			t.uncommittedRecords, t.uncommittedBytes = 0, 0
+	for _, topic := range p.topics {
+		if topic.uncommittedRecords > 0 {
+			topic.metrics.records.Add(float64(topic.uncommittedRecords))
+			topic.metrics.bytes.Add(float64(topic.uncommittedBytes))
+			topic.uncommittedRecords, topic.uncommittedBytes = 0, 0
 		}
-		for _, part := range t.parts {
+		for _, part := range topic.parts {
 			if part.awaitsMarker {
 				part.awaitsMarker = false
 				p.markRecoveredLocked(part)

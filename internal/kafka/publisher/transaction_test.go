@@ -20,6 +20,7 @@ import (
 	"outbox-relay/internal/kafka/conn"
 	"outbox-relay/internal/kafka/publisher"
 	"outbox-relay/internal/kafka/txn"
+	"outbox-relay/internal/poison"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/relay/relaytest"
 	"outbox-relay/router"
@@ -30,7 +31,7 @@ type transactor struct {
 	t           testing.TB
 	brokers     []string
 	checkpoints string
-	p           *publisher.Publisher
+	p           *publisher.Transactional
 	coordinator *txn.Coordinator
 	poison      chan *publisher.PoisonError
 	ended       chan error
@@ -38,13 +39,15 @@ type transactor struct {
 	cuts        int
 }
 
-func startTransactor(t testing.TB, brokers []string, checkpoints, id string, change func(*publisher.Options, *txn.Options)) *transactor {
+func startTransactor(
+	t testing.TB, brokers []string, checkpoints, id string, change func(*setup, *txn.Options),
+) *transactor {
 	t.Helper()
 	x := &transactor{t: t, brokers: brokers, checkpoints: checkpoints, poison: make(chan *publisher.PoisonError, 10), ended: make(chan error, 1)}
 	log := slog.New(slog.NewTextHandler(t.Output(), nil))
-	o := publisher.Options{
+	o := setup{
 		Brokers: brokers, Logger: log, Acked: func([]uint64) { t.Error("Acked was called in a transaction") },
-		Poisoned: func(e *publisher.PoisonError) { x.poison <- e },
+		Poisoned: func(e *poison.Poison) { x.poison <- causeOf(e) },
 	}
 	c := txn.Options{Brokers: brokers, ID: id, Logger: log, Conn: conn.Options{ClientID: "test", Version: sarama.V3_7_0_0}}
 	if change != nil {
@@ -58,7 +61,7 @@ func startTransactor(t testing.TB, brokers []string, checkpoints, id string, cha
 		t.Fatal(err)
 	}
 	o.Coordinator = x.coordinator
-	if x.p, err = publisher.New(o); err != nil {
+	if x.p, err = publisher.NewTransactional(o.Options, o.Hooks, "relay", checkpoints); err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
@@ -81,7 +84,7 @@ func (x *transactor) cut() {
 	x.t.Helper()
 	x.cuts++
 	rec := &router.Record{Topic: x.checkpoints, Key: []byte("k"), Value: fmt.Appendf(nil, "%08d", x.cuts), TimestampMillis: time.Now().UnixMilli(), Partition: 0}
-	if err := x.p.Cut(rec); err != nil {
+	if err := x.p.CutWith(rec); err != nil {
 		x.t.Fatal(err)
 	}
 }
@@ -89,7 +92,7 @@ func (x *transactor) cut() {
 func (x *transactor) commit() {
 	x.t.Helper()
 	if err := x.p.Commit(ctxTimeout(x.t, time.Minute)); err != nil {
-		x.t.Fatalf("committing: %v; %+v", err, x.p.Stats())
+		x.t.Fatalf("committing: %v; %+v", err, x.p.State())
 	}
 }
 
@@ -141,7 +144,7 @@ func TestWindowsBecomeVisibleWhole(t *testing.T) {
 	topic, checkpoints := k.NewTopic(t, 6, nil), k.NewTopic(t, 1, nil)
 	var mu sync.Mutex
 	steps := map[string]int{}
-	x := startTransactor(t, k.Addrs(), checkpoints, uniqueTopic(t), func(o *publisher.Options, _ *txn.Options) {
+	x := startTransactor(t, k.Addrs(), checkpoints, uniqueTopic(t), func(o *setup, _ *txn.Options) {
 		o.Compression = "lz4"
 		o.Step = func(s string) { mu.Lock(); steps[s]++; mu.Unlock() }
 	})
@@ -155,7 +158,7 @@ func TestWindowsBecomeVisibleWhole(t *testing.T) {
 		if err := <-done; err != nil {
 			t.Fatal(err)
 		}
-		if n := x.p.Stats().InFlightRecords; n > each/2 {
+		if n := x.p.State().Records; n > each/2 {
 			t.Errorf("%d records in flight behind a commit, %d were published", n, each/2)
 		}
 	}
@@ -248,7 +251,7 @@ func TestLostTransactionEndsThePublisher(t *testing.T) {
 			if where == "committing" {
 				timeout = max(timeout, 3*time.Second) // all is drained before, also on a busy machine
 			}
-			x := startTransactor(t, k.Addrs(), checkpoints, id, func(_ *publisher.Options, o *txn.Options) { o.Timeout = timeout })
+			x := startTransactor(t, k.Addrs(), checkpoints, id, func(_ *setup, o *txn.Options) { o.Timeout = timeout })
 			records := 100
 			if timeout < time.Second {
 				records = 5 // more would wait for acknowledgements, and the timeout could come first
@@ -283,14 +286,14 @@ func TestLostTransactionEndsThePublisher(t *testing.T) {
 				case <-time.After(10 * time.Millisecond):
 				}
 				if time.Now().After(deadline) {
-					t.Fatalf("%s while %s: the publisher goes on: %+v", name, where, x.p.Stats())
+					t.Fatalf("%s while %s: the publisher goes on: %+v", name, where, x.p.State())
 				}
 			}
 			var fatal *publisher.FatalError
 			if !errors.As(err, &fatal) || !errors.Is(err, c.want) {
 				t.Errorf("%s while %s: %v, want %v", name, where, err, c.want)
 			}
-			for _, stall := range x.p.Stats().Stalled {
+			for _, stall := range x.p.State().Stalls {
 				if stall.Reason == publisher.StallNotAuthorized {
 					t.Errorf("%s while %s: %s is said to lack rights", name, where, stall.Topic)
 				}
@@ -319,14 +322,14 @@ func TestPoisonInsideATransaction(t *testing.T) {
 	t.Parallel()
 	k := sandbox.SharedKafka(t)
 	topic, letters, checkpoints := k.NewTopic(t, 1, map[string]string{"max.message.bytes": "5000"}), k.NewTopic(t, 1, nil), k.NewTopic(t, 1, nil)
-	x := startTransactor(t, k.Addrs(), checkpoints, uniqueTopic(t), func(o *publisher.Options, _ *txn.Options) {
-		o.Judge = func(_ *publisher.PoisonError, rec *router.Record) publisher.Judgement {
+	x := startTransactor(t, k.Addrs(), checkpoints, uniqueTopic(t), func(o *setup, _ *txn.Options) {
+		o.Judge = func(_ *poison.Poison, rec *router.Record) (*router.Record, bool) {
 			if string(rec.Key) == "dropped" {
-				return publisher.Judgement{Drop: true}
+				return nil, true
 			}
 			letter := *rec
 			letter.Topic = letters
-			return publisher.Judgement{Instead: &letter}
+			return &letter, false
 		}
 	})
 	for w := range 3 {
@@ -356,14 +359,14 @@ func TestRefusedCheckpointIsNeverDropped(t *testing.T) {
 	t.Parallel()
 	k := sandbox.SharedKafka(t)
 	topic, checkpoints := k.NewTopic(t, 1, nil), k.NewTopic(t, 1, map[string]string{"max.message.bytes": "2000"})
-	x := startTransactor(t, k.Addrs(), checkpoints, uniqueTopic(t), func(o *publisher.Options, _ *txn.Options) {
-		o.Judge = func(*publisher.PoisonError, *router.Record) publisher.Judgement {
-			return publisher.Judgement{Drop: true}
+	x := startTransactor(t, k.Addrs(), checkpoints, uniqueTopic(t), func(o *setup, _ *txn.Options) {
+		o.Judge = func(*poison.Poison, *router.Record) (*router.Record, bool) {
+			return nil, true
 		}
 	})
 	x.publish(topic, 0, 10)
 	large := &router.Record{Topic: checkpoints, Key: []byte("k"), Value: noise(9000), TimestampMillis: time.Now().UnixMilli(), Partition: 0}
-	err := x.p.Cut(large)
+	err := x.p.CutWith(large)
 	if err == nil {
 		err = x.p.Commit(ctxTimeout(t, time.Minute))
 	}
@@ -413,10 +416,10 @@ func TestAPartitionThatIsNoMoreIsNotWaitedForInATransaction(t *testing.T) {
 	}
 	x.p.Flush()
 	if !sandbox.Within(time.Minute, func() bool {
-		s := x.p.Stats()
-		return len(s.Stalled) == 1 && s.Stalled[0].Reason == publisher.StallMissing
+		s := x.p.State()
+		return len(s.Stalls) == 1 && s.Stalls[0].Reason == publisher.StallMissing
 	}) {
-		t.Fatalf("the topic is not said to be missing: %+v", x.p.Stats())
+		t.Fatalf("the topic is not said to be missing: %+v", x.p.State())
 	}
 	if err := k.CreateTopic(t.Context(), topic, 1, 1, nil); err != nil {
 		t.Fatal(err)
@@ -427,7 +430,7 @@ func TestAPartitionThatIsNoMoreIsNotWaitedForInATransaction(t *testing.T) {
 			t.Errorf("Run gives %v", err)
 		}
 	case <-time.After(time.Minute):
-		t.Fatalf("the publisher goes on: %+v", x.p.Stats())
+		t.Fatalf("the publisher goes on: %+v", x.p.State())
 	}
 }
 
@@ -490,7 +493,9 @@ func TestALateCommitDoesNotCommitTheNextWindow(t *testing.T) {
 	k := sandbox.SharedKafka(t)
 	topic, checkpoints := k.NewTopic(t, 2, nil), k.NewTopic(t, 1, nil)
 	var l late
-	x := startTransactor(t, k.Addrs(), checkpoints, uniqueTopic(t), func(_ *publisher.Options, o *txn.Options) { o.Conn.Dialer = l.dial })
+	x := startTransactor(t, k.Addrs(), checkpoints, uniqueTopic(t), func(_ *setup, o *txn.Options) {
+		o.Conn.Dialer = l.dial
+	})
 	x.publish(topic, 0, 100)
 	x.cut()
 	x.commit()
@@ -508,7 +513,9 @@ func TestWindowsGoOnBehindACommitWithoutAnAnswer(t *testing.T) {
 	k := sandbox.SharedKafka(t)
 	topic, checkpoints := k.NewTopic(t, 2, nil), k.NewTopic(t, 1, nil)
 	var l late
-	x := startTransactor(t, k.Addrs(), checkpoints, uniqueTopic(t), func(_ *publisher.Options, o *txn.Options) { o.Conn.Dialer = l.dial })
+	x := startTransactor(t, k.Addrs(), checkpoints, uniqueTopic(t), func(_ *setup, o *txn.Options) {
+		o.Conn.Dialer = l.dial
+	})
 	var before txn.Producer
 	for w := range 3 {
 		x.publish(topic, 200*w, 200*w+100)
@@ -632,9 +639,9 @@ func TestACoordinatorThatDoesNotAnswerIsNamed(t *testing.T) {
 	x.publish("t", 0, 10)
 	x.p.Flush()
 	if !sandbox.Within(time.Minute, func() bool {
-		return errors.Is(x.p.Stats().LastError, sarama.ErrConsumerCoordinatorNotAvailable)
+		return errors.Is(x.p.State().LastError, sarama.ErrConsumerCoordinatorNotAvailable)
 	}) {
-		t.Fatalf("%+v", x.p.Stats())
+		t.Fatalf("%+v", x.p.State())
 	}
 	fault.Remove()
 	x.cut()

@@ -31,7 +31,7 @@ func TestBrokersOfEveryAgeTakeRecords(t *testing.T) {
 			t.Run(fmt.Sprintf("broker %s, protocol %s", name, configured), func(t *testing.T) {
 				t.Parallel()
 				_, brokers := fake(t, kfake.NumBrokers(1), kfake.SeedTopics(1, "t"), kfake.MaxVersions(versions))
-				h := start(t, brokers, func(o *publisher.Options) { o.Version, o.Compression = configured, "lz4" })
+				h := start(t, brokers, func(o *setup) { o.Version, o.Compression = configured, "lz4" })
 				for range 10 {
 					h.publish("t", 30, 100)
 					h.p.Flush()
@@ -52,7 +52,7 @@ func TestABrokerThatIsTooOldIsNamed(t *testing.T) {
 	h := start(t, brokers, nil)
 	h.publish("t", 1, 10)
 	h.p.Flush()
-	h.awaitStats("an acknowledgement or a reason", 5*time.Second, func(s publisher.Stats) bool {
+	h.awaitStats("an acknowledgement or a reason", 5*time.Second, func(s publisher.State) bool {
 		return h.ackedCount() == 10 || s.LastError != nil && strings.Contains(s.LastError.Error(), "version")
 	})
 }
@@ -90,7 +90,7 @@ func TestLargeRecordOverASlowLineIsAcknowledged(t *testing.T) {
 		}
 		return nil, nil, false
 	})
-	h := start(t, brokers, func(o *publisher.Options) {
+	h := start(t, brokers, func(o *setup) {
 		o.Window = 64 << 20
 		o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
 			c, err := new(net.Dialer).DialContext(ctx, network, addr)
@@ -107,7 +107,8 @@ func TestLargeRecordOverASlowLineIsAcknowledged(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 25*time.Second)
 	defer cancel()
 	if err := h.p.Drain(ctx); err != nil || h.ackedCount() != 2 {
-		t.Errorf("%d acknowledged after %d attempts: %v; last error %v", h.ackedCount(), attempts.Load(), err, h.p.Stats().LastError)
+		t.Errorf("%d acknowledged after %d attempts: %v; last error %v",
+			h.ackedCount(), attempts.Load(), err, h.p.State().LastError)
 	}
 }
 
@@ -117,7 +118,7 @@ func TestLargeRecordOverASlowLineIsAcknowledged(t *testing.T) {
 func TestFullBatchesOverASlowLineAreAcknowledged(t *testing.T) {
 	t.Parallel()
 	_, brokers := fake(t, kfake.NumBrokers(1), kfake.SeedTopics(1, "t"))
-	h := start(t, brokers, func(o *publisher.Options) {
+	h := start(t, brokers, func(o *setup) {
 		o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
 			c, err := new(net.Dialer).DialContext(ctx, network, addr)
 			return slow{c, 150_000}, err // 7 s for a batch
@@ -140,7 +141,7 @@ func TestFullBatchesOverASlowLineAreAcknowledged(t *testing.T) {
 func TestFullBatchesThroughASlowProxyAreAcknowledged(t *testing.T) {
 	t.Parallel()
 	_, brokers := fake(t, kfake.NumBrokers(1), kfake.SeedTopics(1, "t"))
-	h := start(t, brokers, func(o *publisher.Options) {
+	h := start(t, brokers, func(o *setup) {
 		o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
 			out, err := new(net.Dialer).DialContext(ctx, network, addr)
 			if err != nil {
@@ -191,7 +192,7 @@ func TestRequestsOfManyTopicsAndPartitions(t *testing.T) {
 				topics = append(topics, fmt.Sprintf("t%d", i))
 			}
 			_, brokers := fake(t, kfake.NumBrokers(1), kfake.SeedTopics(4, topics...))
-			h := start(t, brokers, func(o *publisher.Options) { o.Compression = codec })
+			h := start(t, brokers, func(o *setup) { o.Compression = codec })
 			rng := rand.New(rand.NewPCG(8, 9))
 			want := map[uint64]delivered{}
 			for range 8 {
@@ -249,7 +250,7 @@ func TestHugeRecordsAreSent(t *testing.T) {
 	k := sandbox.SharedKafka(t)
 	topic := k.NewTopic(t, 1, map[string]string{"max.message.bytes": "104857600"})
 	for _, codec := range []string{"none", "snappy", "lz4", "zstd", "gzip"} {
-		h := start(t, k.Addrs(), func(o *publisher.Options) { o.Compression, o.Window = codec, 16<<20 })
+		h := start(t, k.Addrs(), func(o *setup) { o.Compression, o.Window = codec, 16<<20 })
 		for _, size := range []int{17 << 20, 60 << 20} {
 			h.publish(topic, 3, 5)
 			h.seq++
@@ -263,7 +264,7 @@ func TestHugeRecordsAreSent(t *testing.T) {
 			t.Logf("%s, %d MiB: %v", codec, size>>20, time.Since(began))
 		}
 		h.noEpochs()
-		if err := h.p.Stats().LastError; err != nil {
+		if err := h.p.State().LastError; err != nil {
 			t.Errorf("%s: %v", codec, err)
 		}
 		h.stop()

@@ -10,7 +10,6 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kfake"
 
-	"outbox-relay/internal/kafka/publisher"
 	"outbox-relay/internal/testkit/sandbox"
 )
 
@@ -24,7 +23,7 @@ func TestPublishingResumesAfterAConnectionLedToTheWrongBroker(t *testing.T) {
 
 	var leaderDials atomic.Int32
 	var stalls stallCounter
-	h := start(t, brokers[:1], func(o *publisher.Options) {
+	h := start(t, brokers[:1], func(o *setup) {
 		o.Logger = slog.New(slog.NewTextHandler(&stalls, nil))
 		o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
 			if addr == brokers[1] && leaderDials.Add(1) <= 2 {

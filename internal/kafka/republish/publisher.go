@@ -32,7 +32,7 @@ type Publisher struct {
 	ctx     context.Context
 	stop    context.CancelCauseFunc
 	running sync.WaitGroup
-	sink    *publisher.Sink
+	sink    *publisher.Publisher
 	mark    router.Header
 	headers []router.Header
 	sent    int64
@@ -44,7 +44,7 @@ type Publisher struct {
 // StartPublisher returns a Publisher that runs until ctx ends or Close is called.
 func StartPublisher(ctx context.Context, o publisher.Options) (_ *Publisher, err error) {
 	p := &Publisher{mark: markAt(time.Now())}
-	p.sink, err = publisher.NewSink(o, sink.Hooks{
+	p.sink, err = publisher.New(o, sink.Hooks{
 		Acked:    func(seqs []uint64) { p.acked.Add(int64(len(seqs))) },
 		Judge:    func(bad *poison.Poison, rec *router.Record) (*router.Record, bool) { return nil, p.skip(bad, rec) },
 		Poisoned: func(bad *poison.Poison) { p.stop(bad) },

@@ -36,8 +36,8 @@ type kafkaSender struct {
 	existingTopics []string // sorted; nil if missing topics are created automatically
 	warnings       []string // the sink's warnings, saved when it is stopped
 
-	sink     *publisher.Sink // nil while no sink is running
-	stopSink func()          // stops the sink, and waits until it has stopped
+	sink     *publisher.Publisher // nil while no sink is running
+	stopSink func()               // stops the sink, and waits until it has stopped
 
 	// mu guards the fields below, which describe the current Send and are also used by the sink's callbacks.
 	mu            sync.Mutex
@@ -158,7 +158,7 @@ func (s *kafkaSender) connect(ctx context.Context) error {
 		return nil
 	}
 	// The sink calls Judge to ask what to do with a refused record, and Poisoned once it has halted a partition.
-	sink, err := publisher.NewSink(s.options.Kafka, sink.Hooks{
+	sink, err := publisher.New(s.options.Kafka, sink.Hooks{
 		Acked: s.recordAcks, Judge: s.handleRefusal, Poisoned: func(poison *poison.Poison) { s.abortSend(refusalOf(poison)) },
 	})
 	if err != nil {

@@ -124,9 +124,9 @@ func (p *inprocess) openSink(t *testing.T, log *slog.Logger) func(sink.Hooks, pr
 				allowed = func() bool { return !g.shut.Load() && h.Allowed() }
 			}
 			opened++
-			k, err := publisher.New(publisher.Options{
-				Brokers: p.kafka.Addrs(), Acked: h.Acked, Allowed: allowed, Logger: log,
-				Poisoned: func(e *publisher.PoisonError) { t.Errorf("a record is poison: %v", e) },
+			k, err := publisher.New(publisher.Options{Brokers: p.kafka.Addrs(), Logger: log}, sink.Hooks{
+				Acked: h.Acked, Allowed: allowed,
+				Poisoned: func(e *poison.Poison) { t.Errorf("a record is poison: %v", e) },
 			})
 			return realSink{k}, err
 		}
@@ -177,7 +177,7 @@ type realSink struct{ *publisher.Publisher }
 
 func (s realSink) Stats() sink.Stats {
 	st := s.Publisher.Stats()
-	return sink.Stats{Records: st.InFlightRecords, Bytes: st.InFlightBytes, OldestAge: st.OldestAge, Connected: st.Connected}
+	return sink.Stats{Records: st.Records, Bytes: st.Bytes, OldestAge: st.OldestAge, Connected: st.Connected}
 }
 
 func (s realSink) Refuse(_ context.Context, _ *router.Record, _ uint64, p *poison.Poison) error {
