@@ -79,6 +79,7 @@ func TestStatusGolden(t *testing.T) {
 			tr.Poison = rejection(advisor, "refused", 412, sarama.ErrInvalidRecord)
 			addStall(tr, advisor, Stall{Topic: golden.Topic, Reason: StallPoison}, brokersFault)
 		})
+		s.Wording("internal/sink", "AddSchemaWait")
 		s.Wording("relay", "awaitSchema")
 		s.Wording("relay", "whyBlocked")
 	})
