@@ -10,11 +10,16 @@ import (
 	"outbox-relay/internal/support/spool"
 )
 
+// Several audits in one process may read the same topic, and each would fetch the same records from Kafka. A Share
+// avoids that in two ways. It caches the blocks of each fetch response, where a block is the part for one partition.
+// It also tracks the pending fetch from each broker, so that a second reader can wait for that response instead of
+// sending the same request.
+
 const (
-	// A Share keeps no more responses once it has so many bytes on disk, or so many pieces.
-	sharedBytes, sharedPieces = 256 << 20, 50_000
-	// flightPatience is the age from which another reader's request is not waited for. Its connection may be dead.
-	flightPatience = 250 * time.Millisecond
+	// A Share caches no more blocks once it has reached either of these limits.
+	maxCachedBytes, maxCachedBlocks = 256 << 20, 50_000
+	// maxPendingAge is how long after a fetch was sent other readers stop waiting for it. Its connection may be dead.
+	maxPendingAge = 250 * time.Millisecond
 )
 
 // Share lets the readers of a process fetch a topic once. It keeps their raw responses in a temporary file, and each
@@ -28,11 +33,11 @@ type Share struct {
 	mu      sync.Mutex
 	readers map[string]topicReaders
 	useful  bool
-	flights map[string]flight // by the broker's address
-	file    *os.File          // nil while there are no pieces
-	written int64
-	count   int
-	pieces  map[ledPartition][]piece
+	pending map[string]pendingFetch // the latest unfinished fetch from each broker, by address
+	file    *os.File                // holds the data of the cached blocks; nil while there are none
+	written int64                   // bytes in file
+	count   int                     // blocks in cached
+	cached  map[ledPartition][]cachedBlock
 }
 
 // topicReaders tells a topic that is worth keeping from one that only its first reader wants.
@@ -41,10 +46,10 @@ type topicReaders struct {
 	several bool
 }
 
-// flight is a request that is under way.
-type flight struct {
+// pendingFetch is a fetch request whose response other readers can wait for.
+type pendingFetch struct {
 	sent time.Time
-	done chan struct{}
+	done chan struct{} // closed once the response has been cached, or the request has failed
 }
 
 type ledPartition struct {
@@ -53,20 +58,25 @@ type ledPartition struct {
 	leader string
 }
 
-// piece is one partition of one response: its aborted transactions, and then its whole batches.
-type piece struct {
-	from, next    int64     // offsets; the aborted transactions are known only from the one that was asked for
-	sent          time.Time // the request
-	file          *os.File  // closed once the piece has expired
-	at            int64
-	aborted, size int // bytes
+// cachedBlock locates one partition's part of a fetch response in the Share's file. The file has the block's list of
+// aborted transactions, followed by its complete record batches.
+type cachedBlock struct {
+	// from is the offset that was requested, and next is the offset after the last batch. The first batch may begin
+	// before from, but the list of aborted transactions does not cover those earlier records.
+	from, next    int64
+	sent          time.Time // when the request was sent
+	file          *os.File  // closed once the block has expired
+	at            int64     // where the block begins in file
+	aborted, size int       // the bytes of the aborted transactions, and of the whole block
 }
 
 // NewShare returns a Share that keeps each response for at most keep, in dir. It needs no closing.
 func NewShare(dir string, keep time.Duration) *Share {
 	return &Share{
 		dir: dir, keep: keep,
-		readers: map[string]topicReaders{}, flights: map[string]flight{}, pieces: map[ledPartition][]piece{},
+		readers: map[string]topicReaders{},
+		pending: map[string]pendingFetch{},
+		cached:  map[ledPartition][]cachedBlock{},
 	}
 }
 
@@ -114,37 +124,37 @@ func (v *Shared) covers(topic string) bool {
 	return v.share.readers[topic].several
 }
 
-// find returns the piece that has the cursor's next offset. Without one, it returns the offset up to which the broker
-// is needed. The caller holds mu.
-func (v *Shared) find(leader string, u *cursor) (found *piece, until int64) {
+// find returns the cached block that contains the cursor's next offset. Without one, it returns the offset up to which
+// the records must be fetched from the broker. The caller holds mu.
+func (v *Shared) find(leader string, u *cursor) (found *cachedBlock, until int64) {
 	until = u.End
-	for _, p := range v.share.pieces[ledPartition{u.partitionOf, leader}] {
+	for _, c := range v.share.cached[ledPartition{u.partitionOf, leader}] {
 		switch {
-		case p.sent.Before(v.since), p.next <= u.From:
-		case p.from <= u.From:
-			return new(p), u.From
+		case c.sent.Before(v.since), c.next <= u.From:
+		case c.from <= u.From:
+			return new(c), u.From
 		default:
-			until = min(until, p.from)
+			until = min(until, c.from)
 		}
 	}
 	return nil, until
 }
 
-// replay advances a cursor as far as the pieces go, and sizes its next request.
+// replay advances a cursor through the cached blocks, and sizes its next request.
 func (v *Shared) replay(ctx context.Context, f *fetcher, leader string, u *cursor) error {
 	for !u.done() && ctx.Err() == nil {
 		v.share.mu.Lock()
-		p, until := v.find(leader, u)
+		c, until := v.find(leader, u)
 		v.share.mu.Unlock()
-		if p == nil {
+		if c == nil {
 			u.limit = v.share.sizes.limit(u, until)
 			return nil
 		}
 
 		before := u.From
-		f.buf = slices.Grow(f.buf[:0], p.size)[:p.size]
-		if _, err := p.file.ReadAt(f.buf, p.at); err == nil {
-			if err := f.read(u, f.buf[p.aborted:], f.buf[:p.aborted], f.visit); err != nil {
+		f.buf = slices.Grow(f.buf[:0], c.size)[:c.size]
+		if _, err := c.file.ReadAt(f.buf, c.at); err == nil {
+			if err := f.read(u, f.buf[c.aborted:], f.buf[:c.aborted], f.visit); err != nil {
 				return err
 			}
 		}
@@ -157,30 +167,34 @@ func (v *Shared) replay(ctx context.Context, f *fetcher, leader string, u *curso
 	return ctx.Err()
 }
 
-// claim returns nil if the cursors should look for pieces again. Otherwise the caller sends a request, adds its
-// response, and calls release. Only a request to the same broker is waited for, and never another reader's own work.
+// claim decides whether the caller should fetch from a broker itself. If so, it registers a pending fetch, and the
+// caller sends the request, adds the response's blocks and calls release.
+//
+// It returns nil if the caller should look in the cache again, either because a cursor's next block is there already,
+// or because claim has waited for another reader's fetch from the same broker. It never waits while that reader
+// processes the records.
 func (s *Share) claim(leader string, cursors []*cursor) (release func()) {
 	s.mu.Lock()
-	hasPiece := slices.ContainsFunc(cursors, func(u *cursor) bool {
+	isCached := slices.ContainsFunc(cursors, func(u *cursor) bool {
 		if u.Shared == nil {
 			return false
 		}
-		p, _ := u.Shared.find(leader, u)
-		return p != nil
+		c, _ := u.Shared.find(leader, u)
+		return c != nil
 	})
-	other := s.flights[leader]
-	wait := time.Until(other.sent.Add(flightPatience))
-	free := !hasPiece && (wait <= 0 || s.isFull())
-	own := flight{time.Now(), make(chan struct{})}
+	other := s.pending[leader]
+	wait := time.Until(other.sent.Add(maxPendingAge))
+	free := !isCached && (wait <= 0 || s.isFull())
+	own := pendingFetch{time.Now(), make(chan struct{})}
 	if free {
-		s.flights[leader] = own
+		s.pending[leader] = own
 	}
 	s.mu.Unlock()
 
 	if free {
-		return func() { s.land(leader, own) }
+		return func() { s.finishFetch(leader, own) }
 	}
-	if !hasPiece {
+	if !isCached {
 		select {
 		case <-other.done:
 		case <-time.After(wait):
@@ -189,19 +203,20 @@ func (s *Share) claim(leader string, cursors []*cursor) (release func()) {
 	return nil
 }
 
-func (s *Share) land(leader string, f flight) {
+// finishFetch wakes the readers that wait for f. A later fetch may have replaced f in s.pending, and then stays there.
+func (s *Share) finishFetch(leader string, f pendingFetch) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.flights[leader].done == f.done {
-		delete(s.flights, leader)
+	if s.pending[leader].done == f.done {
+		delete(s.pending, leader)
 	}
 	close(f.done)
 }
 
 // isFull needs mu.
-func (s *Share) isFull() bool { return s.written >= sharedBytes || s.count >= sharedPieces }
+func (s *Share) isFull() bool { return s.written >= maxCachedBytes || s.count >= maxCachedBlocks }
 
-// add keeps a block, whose cursor has not moved since the request.
+// add caches a block. The block's cursor must not have moved since the request.
 func (s *Share) add(leader string, sent time.Time, b *block) {
 	s.sizes.learn(b.cursor.topic, b.extent)
 	s.mu.Lock()
@@ -218,19 +233,21 @@ func (s *Share) add(leader string, sent time.Time, b *block) {
 		time.AfterFunc(s.keep, s.expire)
 	}
 
-	p := piece{from: b.cursor.From, next: b.next, sent: sent, file: s.file, at: s.written, aborted: len(b.aborted)}
+	c := cachedBlock{
+		from: b.cursor.From, next: b.next, sent: sent, file: s.file, at: s.written, aborted: len(b.aborted),
+	}
 	for _, part := range [][]byte{b.aborted, b.records[:b.bytes]} {
-		if _, err := s.file.WriteAt(part, p.at+int64(p.size)); err != nil {
+		if _, err := s.file.WriteAt(part, c.at+int64(c.size)); err != nil {
 			s.drop() // the readers need a full disk's room for their own files
-			s.written = sharedBytes
+			s.written = maxCachedBytes
 			return
 		}
-		p.size += len(part)
+		c.size += len(part)
 	}
 
 	key := ledPartition{b.cursor.partitionOf, leader}
-	s.pieces[key] = append(s.pieces[key], p)
-	s.written += int64(p.size)
+	s.cached[key] = append(s.cached[key], c)
+	s.written += int64(c.size)
 	s.count++
 }
 
@@ -246,5 +263,5 @@ func (s *Share) drop() {
 		s.file.Close()
 	}
 	s.file, s.written, s.count = nil, 0, 0
-	clear(s.pieces)
+	clear(s.cached)
 }

@@ -42,8 +42,8 @@ func TestWhatAReaderGetsFromAShare(t *testing.T) {
 		"from another leader":      {otherLeader: "2", from: 10, end: 20, next: 10},
 		"expired":                  {after: (*Share).expire, from: 10, end: 20, next: 10},
 		"unreadable":               {after: func(s *Share) { s.file.Close() }, from: 10, end: 20, next: 10},
-		"too many bytes":           {before: func(s *Share) { s.written = sharedBytes }, from: 10, end: 20, next: 10},
-		"too many pieces":          {before: func(s *Share) { s.count = sharedPieces }, from: 10, end: 20, next: 10},
+		"too many bytes":           {before: func(s *Share) { s.written = maxCachedBytes }, from: 10, end: 20, next: 10},
+		"too many blocks":          {before: func(s *Share) { s.count = maxCachedBlocks }, from: 10, end: 20, next: 10},
 		"no directory": {
 			before: func(s *Share) { s.dir = filepath.Join("/dev/null", "absent") }, from: 10, end: 20, next: 10,
 		},
