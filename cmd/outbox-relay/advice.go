@@ -1,11 +1,9 @@
 package main
 
 import (
-	"errors"
 	"regexp"
 	"strings"
 
-	"outbox-relay/checkpoint"
 	"outbox-relay/config"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/support/quote"
@@ -87,15 +85,4 @@ func tableArguments(cfg *config.Config) (arguments string) {
 		}
 	}
 	return arguments
-}
-
-// completeHint adds the run's flags to the commands that a checkpoint error advises, and returns err.
-func completeHint(err error, f setup.RunOptions) error {
-	if e, ok := errors.AsType[*checkpoint.Error](err); ok {
-		if !strings.HasSuffix(e.Path, ".stdout") { // a stdout run also reads the Kafka run's checkpoint
-			f.Sink = setup.SinkKafka
-		}
-		_ = e.Advise(e.Advice().Completed(f.CompleteAdvice)...)
-	}
-	return err
 }

@@ -239,7 +239,7 @@ type advisingRunner struct {
 }
 
 func (r advisingRunner) Run(ctx context.Context) error {
-	return completeHint(r.Runner.Run(ctx), r.flags)
+	return r.flags.CompleteError(r.Runner.Run(ctx))
 }
 
 // journaled lets the HTTP server report the repairs and dismissals of a source to its journal.
@@ -287,9 +287,9 @@ func member(
 	case errors.As(err, new(setup.ConfigError)): // there is neither a checkpoint file nor source.start
 		// If the checkpoint is in another store, the advice to set source.start would be wrong.
 		elsewhere := start.CheckOtherStores(context.Background(), source, opts, start.OtherStoresTimeout)
-		return nil, completeHint(cmp.Or(elsewhere, err), opts)
+		return nil, opts.CompleteError(cmp.Or(elsewhere, err))
 	case err != nil && !several:
-		return nil, completeHint(err, opts)
+		return nil, opts.CompleteError(err)
 	}
 
 	sourceReg := prometheus.WrapRegistererWith(prometheus.Labels{"source": source.Name}, reg)

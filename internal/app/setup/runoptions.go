@@ -1,6 +1,7 @@
 package setup
 
 import (
+	"errors"
 	"io"
 	"os"
 	"slices"
@@ -106,6 +107,17 @@ func (f RunOptions) CompleteItems(items []preflight.Item) {
 			item.Remedy, item.Commands = checks.RemedyAndCommands(item.Steps)
 		}
 	}
+}
+
+// CompleteError adds the flags that select this run to the commands that a checkpoint error advises, and returns err.
+func (f RunOptions) CompleteError(err error) error {
+	if e, ok := errors.AsType[*checkpoint.Error](err); ok {
+		if !strings.HasSuffix(e.Path, ".stdout") { // a stdout run also reads the Kafka run's checkpoint
+			f.Sink = SinkKafka
+		}
+		_ = e.Advise(e.Advice().Completed(f.CompleteAdvice)...)
+	}
+	return err
 }
 
 // CheckMode returns a ConfigError if c was saved in the other mode.
