@@ -27,7 +27,6 @@ import (
 	"outbox-relay/internal/adopt/watch"
 	"outbox-relay/internal/app"
 	"outbox-relay/internal/app/setup"
-	"outbox-relay/relay/fleet"
 )
 
 var update = flag.Bool("update", false, "rewrite the generated parts of the reference pages")
@@ -127,7 +126,7 @@ func (m *metricCatalog) collect(t *testing.T, s *printSite, last string, sets ..
 	}
 	log := slog.New(slog.DiscardHandler)
 	reloader := app.NewReloader(cfg, log, new(slog.LevelVar), m)
-	one, err := member(cfg, cfg, setup.RunOptions{Sink: setup.SinkKafka}, reloader, log, m)
+	one, err := openRunner(cfg, cfg, setup.RunOptions{Sink: setup.SinkKafka}, reloader, log, m)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -139,7 +138,7 @@ func (m *metricCatalog) collect(t *testing.T, s *printSite, last string, sets ..
 		}
 		stop()
 	}()
-	if err := fleet.Run(ctx, []*fleet.Member{one}); err != nil {
+	if err := app.RunAll(ctx, []*app.Runner{one}); err != nil {
 		t.Fatal(err)
 	}
 }

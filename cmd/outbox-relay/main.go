@@ -1,9 +1,8 @@
 // Command outbox-relay publishes the rows of MySQL outbox tables to Kafka.
 //
-// To follow a row, start at cli.run, which creates a fleet.Member for each source. The member runs an app.Runner, the
-// runner replaces its relay.Relay at a reload, and the relay publishes the rows. If the runner of the only source
-// fails, the process exits. With several sources, the member normally restarts the runner, so that the others can
-// continue.
+// To follow a row, start at cli.run, which creates an app.Runner for each source. The runner replaces its relay.Relay
+// at a reload, and the relay publishes the rows. If the relay of the only source fails, the process exits. With several
+// sources, the runner normally restarts the relay, so that the others can continue.
 package main
 
 import (

@@ -28,7 +28,6 @@ import (
 	"outbox-relay/internal/status"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/relay"
-	"outbox-relay/relay/fleet"
 )
 
 func (a *cli) runCommand() *cobra.Command {
@@ -148,16 +147,13 @@ func (a *cli) run(opts setup.RunOptions, timeout timeLimit, load func() (*config
 
 	// Create the relays. None of them runs yet.
 	reloader := app.NewReloader(cfg, log, &a.level, reg)
-	var members []*fleet.Member
-	var journals []*status.Journal
+	var runners []*app.Runner
 	for _, source := range sources {
-		m, err := member(cfg, source, opts, reloader, log, reg)
+		runner, err := openRunner(cfg, source, opts, reloader, log, reg)
 		if err != nil {
 			return err
 		}
-		journal := status.NewJournal(m.Status, sourceLog(cfg, source, log))
-		members, journals = append(members, m), append(journals, journal)
-		httpOpts.Relays = append(httpOpts.Relays, journaled{m, journal})
+		runners, httpOpts.Relays = append(runners, runner), append(httpOpts.Relays, runner)
 	}
 
 	// The HTTP server starts before the relays, so that it can report on a relay that is still waiting for its servers.
@@ -179,7 +175,7 @@ func (a *cli) run(opts setup.RunOptions, timeout timeLimit, load func() (*config
 		}
 	}
 
-	go systemd.Notify(ctx, members, log)
+	go systemd.Notify(ctx, runners, log)
 	log.Info("outbox-relay starts", "name", cfg.Name, "version", release, "commit", revision, "http", address,
 		"sources", len(sources), "config", describeFile(cfg), "checkpoint", describeCheckpoint(cfg, opts))
 	if opts.DryRun {
@@ -187,8 +183,8 @@ func (a *cli) run(opts setup.RunOptions, timeout timeLimit, load func() (*config
 	}
 
 	// Start the background tasks. Each defer starts its task here, and stops the task when run returns.
-	for _, journal := range journals {
-		go journal.Run(ctx) // nothing waits for it, because the status of a frozen relay may never return
+	for _, runner := range runners {
+		go runner.RunJournal(ctx) // nothing waits for it, because the status of a frozen relay may never return
 	}
 	defer async.Start(ctx, reloader.WatchOverlaps)()
 	defer async.Start(ctx, reloader.WatchCertificates)()
@@ -201,7 +197,7 @@ func (a *cli) run(opts setup.RunOptions, timeout timeLimit, load func() (*config
 	})()
 
 	// Rows are published during this call, which blocks until every relay has ended.
-	if err = runWithin(ctx, timeout, members); errors.Is(err, relay.ErrFrozen) {
+	if err = runWithin(ctx, timeout, runners); errors.Is(err, relay.ErrFrozen) {
 		exitAfter(time.Second, log) // the rest of the shutdown may be frozen too
 	}
 
@@ -231,49 +227,14 @@ func serve(server *httpd.Server, log *slog.Logger) {
 	}
 }
 
-// advisingRunner adds the flags of its source to the commands that a relay's error suggests.
-type advisingRunner struct {
-	*app.Runner
-
-	flags setup.RunOptions
-}
-
-func (r advisingRunner) Run(ctx context.Context) error {
-	return r.flags.CompleteError(r.Runner.Run(ctx))
-}
-
-// journaled lets the HTTP server report the repairs and dismissals of a source to its journal.
-type journaled struct {
-	*fleet.Member
-
-	journal *status.Journal
-}
-
-func (j journaled) BeginRepair(id string) func(*status.Repair) { return j.journal.BeginRepair(id) }
-
-func (j journaled) Dismiss(ctx context.Context, id string) (string, error) {
-	outcome, err := j.Member.Dismiss(ctx, id)
-	if err == nil {
-		j.journal.Dismissed(id)
-	}
-	return outcome, err
-}
-
-// sourceLog adds the name of a source to the log, if the configuration has several.
-func sourceLog(cfg, source *config.Config, log *slog.Logger) *slog.Logger {
-	if len(cfg.Sources) == 0 {
-		return log
-	}
-	return log.With("source", source.Name)
-}
-
-// member creates the relay of one source, without starting it. cfg is the configuration of the whole process.
-func member(
+// openRunner creates the runner of one source, without starting it. cfg is the configuration of the whole process.
+func openRunner(
 	cfg, source *config.Config, opts setup.RunOptions, reloader *app.Reloader, log *slog.Logger,
 	reg prometheus.Registerer,
-) (*fleet.Member, error) {
+) (*app.Runner, error) {
 	several := len(cfg.Sources) > 0
-	if log = sourceLog(cfg, source, log); several {
+	if several {
+		log = log.With("source", source.Name)
 		opts.Source, opts.Process = source.Name, cfg
 	}
 
@@ -293,16 +254,12 @@ func member(
 	}
 
 	sourceReg := prometheus.WrapRegistererWith(prometheus.Labels{"source": source.Name}, reg)
-	sourceReg.MustRegister(buildInfo())
-	runner := advisingRunner{reloader.Add(source, opts, log), opts}
-	m, err := fleet.New(fleet.Options{
-		Name: source.Name, Registerer: sourceReg, Logger: log,
-		// A failed source is restarted inside the process only so that the other sources can continue.
-		Exit: !several || cfg.OnHalt == config.OnHaltExit || opts.DryRun || opts.UntilCaughtUp,
-		Open: func(reg prometheus.Registerer) (fleet.Runner, error) { return runner, runner.Open(reg) },
-	})
-	sourceReg.MustRegister(&status.Gauge{Status: m.Status}, app.CertificateGauges{Runner: runner.Runner})
-	return m, err
+	runner := reloader.Add(source, opts, log)
+	if err := runner.Open(sourceReg); err != nil {
+		return nil, err
+	}
+	sourceReg.MustRegister(buildInfo(), &status.Gauge{Status: runner.Status}, app.CertificateGauges{Runner: runner})
+	return runner, nil
 }
 
 // limitMemory sets the garbage collector's memory limit to what the configuration needs, unless GOMEMLIMIT is set.

@@ -21,11 +21,19 @@ type haltedRelay struct {
 	name, position string
 }
 
+// echoedSkip is the running relay of a haltedRelay.
+type echoedSkip struct {
+	httpd.Controls
+	name string
+}
+
+func (r haltedRelay) Controls() (httpd.Controls, error) { return echoedSkip{name: r.name}, nil }
+
 func (r haltedRelay) Status() status.Status {
 	return status.Status{Name: r.name, Halt: &status.Halt{Position: r.position}}
 }
 
-func (r haltedRelay) Skip(_ context.Context, position string, how relay.SkipOptions) (string, error) {
+func (r echoedSkip) Skip(_ context.Context, position string, how relay.SkipOptions) (string, error) {
 	return fmt.Sprintln(r.name, position, how.DeadLetter), nil
 }
 

@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"outbox-relay/config"
+	"outbox-relay/internal/app"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/status"
-	"outbox-relay/relay/fleet"
 )
 
 const readyPollInterval = 100 * time.Millisecond
@@ -98,30 +98,30 @@ func (w *startWatch) works(sources []status.Status, now time.Time) bool {
 	return !checking && (!busy || now.Sub(w.readySince) >= settleTime)
 }
 
-// runWithin is fleet.Run with a time limit, unless that is 0. At the limit it stops the relays as a signal would, and
+// runWithin is app.RunAll with a time limit, unless that is 0. At the limit it stops the relays as a signal would, and
 // returns what they were waiting for.
-func runWithin(ctx context.Context, limit timeLimit, members []*fleet.Member) error {
+func runWithin(ctx context.Context, limit timeLimit, runners []*app.Runner) error {
 	if limit == 0 {
-		return fleet.Run(ctx, members)
+		return app.RunAll(ctx, runners)
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	reasons := make(chan string, 1)
 	timer := time.AfterFunc(time.Duration(limit), func() {
-		reasons <- waitReasons(members)
+		reasons <- waitReasons(runners)
 		cancel()
 	})
-	err := fleet.Run(ctx, members)
+	err := app.RunAll(ctx, runners)
 	if timer.Stop() {
 		return err
 	}
 	return errors.Join(fmt.Errorf("not caught up within --timeout %s: %s", &limit, <-reasons), err)
 }
 
-func waitReasons(members []*fleet.Member) string {
+func waitReasons(runners []*app.Runner) string {
 	var reasons []string
-	for _, m := range members {
-		s := m.Status()
+	for _, runner := range runners {
+		s := runner.Status()
 		reason := progressText(&s)
 		switch {
 		case len(s.Sink.Stalled) > 0:

@@ -105,6 +105,11 @@ func (r *Reloader) Add(source *config.Config, flags setup.RunOptions, log *slog.
 		cfg: source, flags: flags, log: log, reloading: &r.inProgress, reloadError: &r.failure,
 		reportRevert: func(err error) { r.reportFailure(log, err) },
 	}
+	runner.open, runner.journal = runner.openLocked, status.NewJournal(runner.Status, log)
+	// A failed source is restarted inside the process only so that the other sources can continue.
+	runner.exitOnFailure = len(r.startCfg.Sources) == 0 || r.startCfg.OnHalt == config.OnHaltExit ||
+		flags.DryRun || flags.UntilCaughtUp
+
 	if flags.Sink == setup.SinkKafka {
 		runner.location = setup.AbsoluteLocation(source)
 	}
@@ -244,7 +249,7 @@ func (r *Reloader) checkChanges(ctx context.Context, cfg *config.Config) (map[*R
 // retryHalt restarts a halted relay whose rules have not changed, unless the relay retries the halt by itself. The
 // operator may have removed a cause outside the rules, such as a topic's size limit.
 func (r *Runner) retryHalt(ctx context.Context) {
-	st := r.Status()
+	st := r.relayStatus()
 	if st.Halt == nil || st.Halt.Retrying {
 		return
 	}
@@ -264,7 +269,7 @@ func (r *Runner) retryHalt(ctx context.Context) {
 
 // canRestart returns an error if replacing the relay now could lose or repeat rows.
 func (r *Runner) canRestart(ctx context.Context) error {
-	if reason := r.Status().Checkpoint.Error; reason != "" {
+	if reason := r.relayStatus().Checkpoint.Error; reason != "" {
 		return problem.Wrap(fmt.Errorf("it cannot save its checkpoint: %s", reason), problem.Do("reload once it can"))
 	}
 	return r.current().CanRestart(ctx)

@@ -40,7 +40,7 @@ func sameRules(a, b *config.Config) bool {
 
 // canReloadWhileDown returns an error if the relay holds rows that only its server could send again.
 func (r *Runner) canReloadWhileDown() error {
-	st := r.Status()
+	st := r.relayStatus()
 	if st.Sink.InFlightRecords > 0 || st.Sink.InFlightTransactions > 0 || st.Stall != nil {
 		return problem.Wrap(errors.New("its server is down, and some of its rows are not published yet"),
 			problem.Do("reload when MySQL responds"))

@@ -1,7 +1,6 @@
 package app
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -12,17 +11,18 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"outbox-relay/config"
+	"outbox-relay/internal/app/httpd"
 	"outbox-relay/internal/app/inspect"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/mysql/lease"
-	"outbox-relay/internal/permit"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/status"
 	"outbox-relay/relay"
 )
 
-// Runner runs the relay of one source, and replaces that relay when the rules change. One goroutine at a time may call
-// Open and Run. The other methods are safe for concurrent use after the first Open.
+// Runner supervises the relay of one source. It replaces that relay when the rules change, and restarts it after a
+// failure (runner_restart.go). Call Open once, and then pass the runner to RunAll. After Open has succeeded, the other
+// methods are safe for concurrent use.
 //
 // At a reload, replace stores the new configuration and cancels the relay with relay.ErrReload. The relay drains and
 // saves its checkpoint, but keeps the leader lease and the open store. runRelay then creates the next relay, which
@@ -32,6 +32,8 @@ type Runner struct {
 	entry        string // the source's name in the list sources, or empty without that list
 	flags        setup.RunOptions
 	log          *slog.Logger
+	journal      *status.Journal
+	open         func() error // openLocked, except in tests that script the relays
 	metrics      *relay.Registrations
 	reportRevert func(error)                       // reports that the reloaded rules could not start
 	reloading    *atomic.Bool                      // whether the process is checking or applying a reload
@@ -42,29 +44,54 @@ type Runner struct {
 
 	certificates atomic.Value // the setup.SectionCertificates that WatchCertificates found last
 
-	// mu guards the fields below. Open also holds mu while it sets metrics and flags.Store.
+	exitOnFailure bool                  // whether a failure ends the process, instead of leading to a restart
+	failure       atomic.Pointer[error] // why no relay is running; nil unless a restart is pending
+
+	// mu guards the fields below. openFirst also holds mu while it sets flags.Store.
 	mu        sync.Mutex
-	cfg       *config.Config   // the configuration that should be running
-	fallback  *config.Config   // the configuration before the last reload, or nil
-	awaited   inspect.NewNames // the tables that the relay reads under their old names
-	relay     *relay.Relay
+	cfg       *config.Config          // the configuration that should be running
+	fallback  *config.Config          // the configuration before the last reload, or nil
+	awaited   inspect.NewNames        // the tables that the relay reads under their old names
+	relay     *relay.Relay            // the latest relay, from which the next one inherits
+	engine    engine                  // the same relay, except in tests that script it
 	relayCfg  *config.Config          // what relay was created from; differs from cfg during a reload
 	stopRelay context.CancelCauseFunc // ends the running relay; nil if none is running
 	replaced  chan struct{}           // closed once that relay has been replaced, or Run returns
 }
 
-// Open creates the relay that Run starts with. After Run has failed, Open may be called again.
+// engine is what a Runner needs of a relay.Relay.
+type engine interface {
+	httpd.Controls
+
+	Run(ctx context.Context) error
+	Status() status.Status
+	Dismiss(ctx context.Context, id string) (string, error)
+	CanRestart(ctx context.Context) error
+}
+
+// Open creates the first relay, so that invalid options are reported before anything runs. It starts nothing. Each
+// relay registers its metrics with reg, and they stay there until the next relay is created.
 func (r *Runner) Open(reg prometheus.Registerer) error {
+	r.metrics = &relay.Registrations{Registerer: reg}
+	return r.openFirst()
+}
+
+// openFirst creates a relay that inherits no open store: the first one of the process, or the first after a failure.
+func (r *Runner) openFirst() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	r.metrics = &relay.Registrations{Registerer: reg}
-	return r.openLocked()
+	return r.openNextLocked()
 }
 
-// openLocked creates a relay from r.cfg, in place of the previous relay, which must not be running.
-func (r *Runner) openLocked() error {
+// openNextLocked creates a relay in place of the previous one, which must not be running.
+func (r *Runner) openNextLocked() error {
 	r.metrics.UnregisterAll() // the next relay registers metrics with the same names
+	return r.open()
+}
+
+// openLocked creates a relay from r.cfg.
+func (r *Runner) openLocked() error {
 	if r.relayCfg != r.cfg {
 		r.awaited = nil // these renames were planned for the previous rules
 	}
@@ -79,13 +106,13 @@ func (r *Runner) openLocked() error {
 
 	next, err := relay.New(o)
 	if err == nil {
-		r.relay, r.relayCfg = next, r.cfg
+		r.relay, r.engine, r.relayCfg = next, next, r.cfg
 	}
 	return err
 }
 
-// Run runs the relay, and each relay that replaces it, until one of them ends for a reason other than a reload.
-func (r *Runner) Run(ctx context.Context) error {
+// runRelays runs the relay, and each relay that replaces it, until one of them ends for a reason other than a reload.
+func (r *Runner) runRelays(ctx context.Context) error {
 	for {
 		if again, err := r.runRelay(ctx); !again || err != nil {
 			return err
@@ -109,7 +136,7 @@ func (r *Runner) runRelay(ctx context.Context) (again bool, err error) {
 	}
 	r.mu.Unlock()
 
-	err = r.relay.Run(ctx)
+	err = r.engine.Run(ctx)
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -123,7 +150,7 @@ func (r *Runner) runRelay(ctx context.Context) (again bool, err error) {
 	case err != nil || !errors.Is(context.Cause(ctx), relay.ErrReload):
 		return false, err
 	}
-	return true, r.openLocked()
+	return true, r.openNextLocked()
 }
 
 // replace switches to cfg. If a relay is running, replace blocks until that relay has drained, saved its checkpoint and
@@ -154,76 +181,8 @@ func (r *Runner) options() setup.RunOptions {
 
 func (r *Runner) reach() lease.Reach { return r.flags.Member.Reach() }
 
-func (r *Runner) current() *relay.Relay {
+func (r *Runner) current() engine {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.relay
-}
-
-// Status returns the relay's status, and adds the problems that only the runner knows about, such as a failed reload.
-func (r *Runner) Status() status.Status {
-	// Read r.reloading before r.reloadError. A reload stores its error and then clears the flag, so the opposite order
-	// could miss both.
-	reloading := r.reloading.Load()
-
-	s := r.current().Status()
-	s.Entry, s.Checkpoint.Location = r.entry, r.location
-
-	more := r.tooManyTables()
-	if overlaps := r.overlaps.Load(); overlaps != nil {
-		more = append(more, *overlaps...)
-	}
-	var misfits []problem.Problem
-	if found := r.misfits.Load(); found != nil {
-		misfits = *found
-	}
-	s.Warnings = slices.Concat(s.Warnings, problem.Warnings(more), problem.Warnings(misfits))
-
-	more = append(more, r.awaitedRenames()...)
-	if failure := r.reloadError.Load(); failure != nil {
-		reason := failure.Line()
-		s.ReloadError, s.LastError = reason, cmp.Or(s.LastError, "the last reload failed: "+reason)
-		more = append(more, status.ReloadFailed(failure.What, failure.Steps...))
-	}
-
-	if len(more)+len(misfits) > 0 {
-		s.Problems = problem.List(s.Name, withMisfits(slices.Concat(s.Problems, more), misfits))
-	}
-
-	// The reload may yet fail, so the status must not say that there are no problems.
-	if reloading {
-		s.Checking = append(s.Checking, problem.ReloadFailed)
-		if len(s.Problems) == 0 {
-			s.Problems = nil
-		}
-	}
-	return s
-}
-
-// Pause is relay.Relay.Pause.
-func (r *Runner) Pause(ctx context.Context) (string, error) { return r.current().Pause(ctx) }
-
-// Resume is relay.Relay.Resume.
-func (r *Runner) Resume(ctx context.Context) (string, error) { return r.current().Resume(ctx) }
-
-// Skip is relay.Relay.Skip.
-func (r *Runner) Skip(ctx context.Context, position string, how relay.SkipOptions) (string, error) {
-	return r.current().Skip(ctx, position, how)
-}
-
-// Retry is relay.Relay.Retry.
-func (r *Runner) Retry(ctx context.Context, position string, permit *permit.Permit) (string, error) {
-	return r.current().Retry(ctx, position, permit)
-}
-
-// SkipTopic is relay.Relay.SkipTopic.
-func (r *Runner) SkipTopic(
-	ctx context.Context, topic string, deadLetter bool, permit *permit.Permit,
-) (string, error) {
-	return r.current().SkipTopic(ctx, topic, deadLetter, permit)
-}
-
-// Dismiss is relay.Relay.Dismiss.
-func (r *Runner) Dismiss(ctx context.Context, id string) (string, error) {
-	return r.current().Dismiss(ctx, id)
+	return r.engine
 }

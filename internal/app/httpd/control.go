@@ -53,14 +53,16 @@ func serveSkip(w http.ResponseWriter, r *http.Request, chosen []Relay) {
 		return
 	}
 	if topic != "" {
-		servePermitted(w, r, func(ctx context.Context, permit *permit.Permit) (string, error) {
-			return chosen[0].SkipTopic(ctx, topic, deadLetter, permit)
+		servePermitted(w, r, chosen[0], func(ctx context.Context, c Controls, permit *permit.Permit) (string, error) {
+			return c.SkipTopic(ctx, topic, deadLetter, permit)
 		})
 		return
 	}
 
 	how := relay.SkipOptions{DeadLetter: deadLetter, Repair: r.URL.Query().Get("by") == "fix"} // without --give-up
-	serveStored(w, r, func(ctx context.Context) (string, error) { return chosen[0].Skip(ctx, position, how) })
+	serveRunning(w, r, chosen[0], func(ctx context.Context, c Controls) (string, error) {
+		return c.Skip(ctx, position, how)
+	})
 }
 
 // serveRetry tries the halted row of one relay again. fix may send a permit for that row and later ones.
@@ -70,14 +72,15 @@ func serveRetry(w http.ResponseWriter, r *http.Request, chosen []Relay) {
 		plain(w, http.StatusBadRequest, "/retry needs position, and source if there are several")
 		return
 	}
-	servePermitted(w, r, func(ctx context.Context, permit *permit.Permit) (string, error) {
-		return chosen[0].Retry(ctx, position, permit)
+	servePermitted(w, r, chosen[0], func(ctx context.Context, c Controls, permit *permit.Permit) (string, error) {
+		return c.Retry(ctx, position, permit)
 	})
 }
 
-// servePermitted is serveStored for a request whose body may be a permit of fix.
+// servePermitted is serveRunning for a request whose body may be a permit of fix.
 func servePermitted(
-	w http.ResponseWriter, r *http.Request, change func(context.Context, *permit.Permit) (string, error),
+	w http.ResponseWriter, r *http.Request, one Relay,
+	change func(context.Context, Controls, *permit.Permit) (string, error),
 ) {
 	var granted *permit.Permit
 	if r.URL.Query().Has("permit") {
@@ -87,7 +90,9 @@ func servePermitted(
 			return
 		}
 	}
-	serveStored(w, r, func(ctx context.Context) (string, error) { return change(ctx, granted) })
+	serveRunning(w, r, one, func(ctx context.Context, c Controls) (string, error) {
+		return change(ctx, c, granted)
+	})
 }
 
 // serveDismiss removes a possible loss of one relay.
@@ -98,6 +103,19 @@ func serveDismiss(w http.ResponseWriter, r *http.Request, chosen []Relay) {
 		return
 	}
 	serveStored(w, r, func(ctx context.Context) (string, error) { return chosen[0].Dismiss(ctx, id) })
+}
+
+// serveRunning is serveStored for a change that the running relay of one source makes.
+func serveRunning(
+	w http.ResponseWriter, r *http.Request, one Relay, change func(context.Context, Controls) (string, error),
+) {
+	serveStored(w, r, func(ctx context.Context) (string, error) {
+		c, err := one.Controls()
+		if err != nil {
+			return "", err
+		}
+		return change(ctx, c)
+	})
 }
 
 // serveStored responds with the outcome of a change to the checkpoint.
@@ -112,7 +130,7 @@ func serveStored(w http.ResponseWriter, r *http.Request, change func(context.Con
 }
 
 // control calls do for the selected relays concurrently, and responds with one line for each.
-func control(o Options, a access, do func(Relay, context.Context) (string, error)) http.Handler {
+func control(o Options, a access, do func(Controls, context.Context) (string, error)) http.Handler {
 	return guarded(o, a, func(w http.ResponseWriter, r *http.Request, chosen []Relay) {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), controlTimeout)
 		defer cancel()
@@ -120,9 +138,12 @@ func control(o Options, a access, do func(Relay, context.Context) (string, error
 		var wg sync.WaitGroup
 		for i, one := range chosen {
 			wg.Go(func() {
-				lines[i], faults[i] = do(one, ctx)
-				if faults[i] != nil {
-					lines[i] = quote.Terminal(faults[i].Error())
+				c, err := one.Controls()
+				if err == nil {
+					lines[i], err = do(c, ctx)
+				}
+				if err != nil {
+					lines[i], faults[i] = quote.Terminal(err.Error()), err
 				}
 				if o.Name != "" {
 					lines[i] = one.Status().Name + ": " + lines[i]

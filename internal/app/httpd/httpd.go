@@ -47,17 +47,24 @@ type Options struct {
 	Logger *slog.Logger
 }
 
-// Relay is what a Server shows and controls. relay.Relay documents the methods that change something.
+// Relay is one source that a Server shows and controls. It outlives the relay.Relay that runs for it.
 type Relay interface {
 	Status() status.Status
+	// Controls returns the running relay for one request, or an error that tells the operator why none is running.
+	Controls() (Controls, error)
+	// Dismiss removes a possible loss, and logs that it was dismissed.
+	Dismiss(ctx context.Context, id string) (string, error)
+	// BeginRepair logs that fix has begun to work on a problem. end gets the result, or nil if fix has gone.
+	BeginRepair(id string) (end func(*status.Repair))
+}
+
+// Controls are the requests that go straight to a running relay.Relay, which documents them.
+type Controls interface {
 	Pause(ctx context.Context) (string, error)
 	Resume(ctx context.Context) (string, error)
 	Skip(ctx context.Context, position string, how relay.SkipOptions) (string, error)
 	Retry(ctx context.Context, position string, permit *permit.Permit) (string, error)
 	SkipTopic(ctx context.Context, topic string, deadLetter bool, permit *permit.Permit) (string, error)
-	Dismiss(ctx context.Context, id string) (string, error)
-	// BeginRepair logs that fix has begun to work on a problem. end gets the result, or nil if fix has gone.
-	BeginRepair(id string) (end func(*status.Repair))
 }
 
 // Server is a listening HTTP server.
@@ -136,8 +143,8 @@ func handler(o Options, a access, h *history) http.Handler {
 	}))
 	mux.HandleFunc("GET /{$}", a.private(h.servePage))
 	mux.Handle("GET /assets/{file}", a.private(http.FileServerFS(files).ServeHTTP))
-	mux.Handle("POST /pause", control(o, a, Relay.Pause))
-	mux.Handle("POST /resume", control(o, a, Relay.Resume))
+	mux.Handle("POST /pause", control(o, a, Controls.Pause))
+	mux.Handle("POST /resume", control(o, a, Controls.Resume))
 	mux.Handle("POST /skip", guarded(o, a, serveSkip))
 	mux.Handle("POST /retry", guarded(o, a, serveRetry))
 	mux.Handle("POST /dismiss", guarded(o, a, serveDismiss))

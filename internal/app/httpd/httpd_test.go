@@ -26,6 +26,7 @@ import (
 type fixed status.Status
 
 func (f fixed) Status() status.Status                  { return status.Status(f) }
+func (f fixed) Controls() (httpd.Controls, error)      { return f, nil }
 func (fixed) Pause(context.Context) (string, error)    { return "paused", nil }
 func (f fixed) Resume(context.Context) (string, error) { return "", errors.New("the disk is full") }
 
