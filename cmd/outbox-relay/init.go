@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"outbox-relay/config"
+	"outbox-relay/internal/adopt/scaffold"
 	"outbox-relay/internal/app/operate"
 	"outbox-relay/internal/app/preflight"
 	"outbox-relay/internal/mysql/catalog"
@@ -69,7 +70,7 @@ Exit codes: 0 success, 1 init failed, or it printed a configuration but needs a 
 				return usageError{errors.New("init writes the rules itself, so remove every --set tables... and keep the " +
 					"other arguments, including any --set name; to change a rule, edit the output")}
 			}
-			base, err := a.loadWithoutRules(operate.ProposeName(tables), source)
+			base, err := a.loadWithoutRules(scaffold.Name(tables), source)
 			if err != nil {
 				return err
 			}

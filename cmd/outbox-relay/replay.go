@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"outbox-relay/internal/app/inspect"
+	"outbox-relay/internal/kafka/republish"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/repair/replay"
 	"outbox-relay/internal/support/quote"
@@ -39,7 +40,7 @@ func (a *cli) replayCommand() *cobra.Command {
 The rows are published under the current rules, and keep their ids, keys and order. If a row cannot be sent,
 replay continues, and at the end lists all such rows with the command that publishes them.
 Each replayed record has the header ` +
-			replay.Header + `.
+			republish.Header + `.
 
 It counts the rows, asks for confirmation, and then writes to Kafka. It is safe to use while the relay is
 running. If it publishes a dead-lettered or skipped row to the row's own topic, status stops reporting that

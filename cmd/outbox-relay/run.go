@@ -27,6 +27,7 @@ import (
 	"outbox-relay/internal/app/systemd"
 	"outbox-relay/internal/status"
 	"outbox-relay/internal/support/async"
+	"outbox-relay/internal/tracing"
 	"outbox-relay/relay"
 )
 
@@ -275,7 +276,7 @@ func limitMemory(cfg *config.Config) {
 		limit += perAudit * int64(max(len(cfg.Sources)-1, 0))
 	}
 	if cfg.Tracing.Enabled {
-		limit += setup.TracingMemory
+		limit += tracing.Memory
 	}
 	switch {
 	case os.Getenv("GOMEMLIMIT") != "":

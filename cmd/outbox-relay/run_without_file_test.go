@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"outbox-relay/config"
-	"outbox-relay/internal/app/operate"
+	"outbox-relay/internal/adopt/scaffold"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/problem"
@@ -115,7 +115,7 @@ func TestARelayWithoutAFileIsRepairedWithTheCommandThatStatusPrints(t *testing.T
 	s.write("outbox-relay.yaml", "this is another relay's file")
 	args := db + ".o --mysql mysql://relay:relay@" + m.Addr() + " --brokers " + k.Addrs()[0] +
 		" --set source.start=snapshot --set tables.0.topic=" + topic
-	name := operate.ProposeName([]catalog.TableName{{Schema: db, Name: "o"}})
+	name := scaffold.Name([]catalog.TableName{{Schema: db, Name: "o"}})
 
 	s.types(0, "outbox-relay check "+args)
 	r := s.shell("exec outbox-relay run " + args)

@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"outbox-relay/config"
-	"outbox-relay/internal/app/operate"
+	"outbox-relay/internal/adopt/scaffold"
 	"outbox-relay/internal/app/setup"
 )
 
@@ -43,7 +43,7 @@ func (a *cli) tableArgs(c *cobra.Command, args []string) error {
 
 	var sets []string
 	if os.Getenv(config.EnvPrefix+"NAME") == "" { // relays with the same name would share one leader lease
-		sets = append(sets, "name="+operate.ProposeName(tables))
+		sets = append(sets, "name="+scaffold.Name(tables))
 	}
 	for i, table := range args {
 		sets = append(sets, fmt.Sprintf("tables.%d.table=%s", i, table))

@@ -15,15 +15,15 @@ import (
 // maxIDBytes is the size of InnoDB's longest key.
 const maxIDBytes = 3072
 
-// tracing holds the flags and the outcome of trace.
-type tracing struct {
+// traceRun holds the flags and the outcome of trace.
+type traceRun struct {
 	historyCommand
 
 	traceOutcome
 }
 
 func (a *cli) traceCommand() *cobra.Command {
-	t := &tracing{cli: a, removedTables: true}
+	t := &traceRun{cli: a, removedTables: true}
 	c := &cobra.Command{
 		Use: "trace ID", Short: "Show what happened to one outbox row",
 		Long: `Show what happened to an outbox row. ID is the row's id, its idempotency key, or the key of its record,
@@ -61,7 +61,7 @@ example because a server is unreachable, 64 usage, 78 configuration.`,
 	return c
 }
 
-func (t *tracing) trace(ctx context.Context, source *inspect.Inspector) error {
+func (t *traceRun) trace(ctx context.Context, source *inspect.Inspector) error {
 	q := source.TraceRequest(t.selection)
 	q.CountsCopies = t.asJSON
 	verifier := source.Verifier(t.sources)

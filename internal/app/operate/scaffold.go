@@ -151,6 +151,3 @@ func dialFirst(ctx context.Context, cfg *config.Config) (_ *mysqlconn.Conn, fail
 	}
 	return nil, failures
 }
-
-// ProposeName returns a name for a relay of these tables.
-func ProposeName(tables []catalog.TableName) string { return scaffold.Name(tables) }

@@ -9,9 +9,6 @@ import (
 	"outbox-relay/internal/tracing"
 )
 
-// TracingMemory is about how many bytes tracing can hold.
-const TracingMemory = tracing.Memory
-
 // StartTracing makes the relays that run with f export spans, if cfg asks for it. Call stop after they have ended.
 func (f *RunOptions) StartTracing(
 	cfg *config.Config, version string, log *slog.Logger, reg prometheus.Registerer,

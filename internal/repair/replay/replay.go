@@ -33,9 +33,6 @@ import (
 	"outbox-relay/router"
 )
 
-// Header is the name of the header that marks each record of a replay.
-const Header = republish.Header
-
 // From says where a replay reads its rows.
 type From uint8
 
