@@ -56,7 +56,7 @@ type Runner struct {
 	engine    engine                  // the same relay, except in tests that script it
 	relayCfg  *config.Config          // what relay was created from; differs from cfg during a reload
 	stopRelay context.CancelCauseFunc // ends the running relay; nil if none is running
-	replaced  chan struct{}           // closed once that relay has been replaced, or Run returns
+	replaced  chan struct{}           // closed once that relay has been replaced, or has ended
 }
 
 // engine is what a Runner needs of a relay.Relay.
