@@ -61,6 +61,7 @@ DEADCODE  := golang.org/x/tools/cmd/deadcode@v0.54.0
 
 # Packages that start goroutines or are called by several.
 RACE      ?= ./internal/kafka/publisher ./binlog ./checkpoint/... ./relay/... ./internal/kafka/... \
+  ./internal/app ./internal/app/httpd ./internal/app/preflight ./internal/poll ./internal/sink/... ./internal/tracing \
   ./internal/testkit/sandbox/... ./internal/testkit/demo ./internal/table/... ./kit/...
 
 .PHONY: help

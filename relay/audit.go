@@ -41,7 +41,7 @@ func (s *session) auditHooks(ruleHistory string) auditing.Hooks {
 	}
 }
 
-// knownServers implements AuditHooks.Servers.
+// knownServers implements auditing.Hooks.Servers.
 func (s *session) knownServers() (servers json.RawMessage) {
 	if source := s.saver.source; source != nil {
 		servers, _ = source.Servers(new(gtid.Set)) // a save reports the error
@@ -49,7 +49,7 @@ func (s *session) knownServers() (servers json.RawMessage) {
 	return servers
 }
 
-// doneWith implements AuditHooks.Done. With GTIDs, only the stored checkpoint counts. If the tracker has passed the
+// doneWith implements auditing.Hooks.Done. With GTIDs, only the stored checkpoint counts. If the tracker has passed the
 // transactions but that checkpoint has not, doneWith also asks for a save.
 func (s *session) doneWith(transactions *gtid.Set, at time.Time) bool {
 	p := s.tracker.Position()

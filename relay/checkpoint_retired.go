@@ -50,7 +50,7 @@ func (t *retiredTables) list() []string {
 	return t.tables
 }
 
-// forSource returns SourceHooks.Retired.
+// forSource returns binlog.Hooks.Retired.
 func (t *retiredTables) forSource() (tables []binlog.RetiredTable) {
 	for _, retired := range t.list() {
 		if name, err := router.ParseTableName(retired); err == nil {

@@ -69,7 +69,7 @@ func (h *poisonHandler) policy(bad *poison.Poison, rule int32) (policy poison.Po
 
 // apply applies the policy to the poison record rec, and logs, counts and reports the result. It returns a dead letter
 // to publish instead of rec, or drop == true if rec is discarded. If it returns neither, the caller must halt the
-// relay. apply implements SinkHooks.Judge.
+// relay. apply implements sink.Hooks.Judge.
 //
 // There are four outcomes, which are tested in this order:
 //  1. The policy is to halt. Nothing is reported here.
@@ -86,7 +86,7 @@ func (h *poisonHandler) apply(bad *poison.Poison, rec *router.Record) (instead *
 
 	deadLettering := policy.Action == poison.DeadLetter
 	if deadLettering && poison.IsDeadLetter(rec, policy.Topic) {
-		// fallbackDeadLetter returns a copy with a new timestamp or without the value, or nil if nothing is left to try. So
+		// FallbackDeadLetter returns a copy with a new timestamp or without the value, or nil if nothing is left to try. So
 		// repeated rejections end in a halt.
 		instead = poison.FallbackDeadLetter(rec, bad, time.Now())
 		if instead != nil && instead.Value == nil && rec.Value != nil {

@@ -32,7 +32,7 @@ import (
 // These are the arguments of rulehistory.Renames.CatchUps.
 const unfinishedCatchUps, allCatchUps = false, true
 
-// noteRenames implements SourceHooks.SchemaChanged. It records the renames in a DDL statement.
+// noteRenames implements binlog.Hooks.SchemaChanged. It records the renames in a DDL statement.
 func (s *session) noteRenames(change binlog.SchemaChange) {
 	s.reportRenamedStrays(change) // first, because Note forgets a stray that is renamed again
 	s.saver.rules.Note(change, s.opts.Tables, s.tracker.Position().Set)
@@ -81,7 +81,7 @@ func (r sessionRenames) Bind(rules *router.Router, t *event.Table) (*router.Bind
 }
 
 // straysForSource returns the strays and the vacated patterns whose INSERTs the binlog reader must report. The reader
-// calls any table that it watches only for this purpose "retired" (SourceHooks.Retired).
+// calls any table that it watches only for this purpose "retired" (binlog.Hooks.Retired).
 func (s *session) straysForSource() (tables []binlog.RetiredTable) {
 	rules := s.saver.rules
 	for _, t := range rules.Renames().Strays(s.opts.Tables) {

@@ -48,7 +48,7 @@ type session struct {
 	knownPoison    *knownPoison   // where the pump must halt, or nil
 	permit         *permit.Cursor // may be nil
 	readBeforeHalt *gtid.Set      // see skipRequest.readBeforeHalt; may be nil
-	gap            uint64         // for SourceHooks.Gap
+	gap            uint64         // for binlog.Hooks.Gap
 
 	established bool      // see loader.isEstablished
 	created     time.Time // when the checkpoint was loaded
@@ -359,7 +359,7 @@ func (s *session) allowed() bool {
 	return l.Held && l.Term == s.confirmedTerm.Load()
 }
 
-// acked implements SinkHooks.Acked. It passes Kafka's acknowledgements to the tracker, except those of records that
+// acked implements sink.Hooks.Acked. It passes Kafka's acknowledgements to the tracker, except those of records that
 // were held, which go to the hold.Ledger.
 func (s *session) acked(seqs []uint64) {
 	s.activities.acks.enter(phaseWorking)
@@ -373,7 +373,7 @@ func (s *session) acked(seqs []uint64) {
 	s.saver.trickle.unsaved.Add(int64(len(seqs)))
 }
 
-// poisoned implements SinkHooks.Poisoned. It halts the session at a record that the sink has rejected.
+// poisoned implements sink.Hooks.Poisoned. It halts the session at a record that the sink has rejected.
 func (s *session) poisoned(p *poison.Poison) {
 	p.FillGTID()
 	s.stalls.notePoisonHalt(p)

@@ -78,7 +78,7 @@ func (p *progress) atEnd(patience time.Duration) bool {
 	return !unread
 }
 
-// blocked reports whether the pump is waiting for room while nothing is acknowledged. oldest is SinkStats.OldestAge.
+// blocked reports whether the pump is waiting for room while nothing is acknowledged. oldest is sink.Stats.OldestAge.
 func (p *progress) blocked(oldest time.Duration) bool {
 	return p.enqueuing.Load() && oldest > blockedAfter && time.Since(time.UnixMicro(p.lastAck.Load())) > blockedAfter
 }

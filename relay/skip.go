@@ -41,7 +41,7 @@ type SkipOptions struct {
 }
 
 // Skip resolves the current halt by skipping its cause, and returns a message for the operator. position must equal the
-// halt's HaltStatus.Position.
+// halt's status.Halt.Position.
 //
 // Skip blocks until the skip is stored in the checkpoint. If ctx ends first, Skip returns an error, but the request
 // stays pending. It is safe for concurrent use.

@@ -76,8 +76,8 @@ func (r *Relay) watcherOf(id string) Watcher {
 	return nil
 }
 
-// dismissAfterRecount repeats the count of w, and returns an error if the problem with that id is still listed. Removing
-// such a problem would not help, because the next count would report it again.
+// dismissAfterRecount repeats the count of w, and returns an error if the problem with that id is still listed.
+// Removing such a problem would not help, because the next count would report it again.
 func (r *Relay) dismissAfterRecount(ctx context.Context, w Watcher, id string) (string, error) {
 	w.Recount(ctx)
 	if slices.ContainsFunc(r.Status().Problems, func(p problem.Problem) bool { return p.ID == id }) {

@@ -27,7 +27,7 @@ func (r *Reloader) WatchCertificates(ctx context.Context) {
 	interval := min(6*r.sources()[0].Source.Heartbeat, certexpiry.ForgetAfter/3/readsPerRefresh)
 
 	for round := 0; ; round++ {
-		if round%readsPerRefresh == 1 && r.runners[0].options().Sink == setup.SinkKafka { // not during the start
+		if round%readsPerRefresh == 1 && r.runners[0].flags.Sink == setup.SinkKafka { // not during the start
 			limited, cancel := context.WithTimeout(ctx, certexpiry.ForgetAfter/3)
 			setup.RefreshCertificates(limited, r.sources())
 			cancel()

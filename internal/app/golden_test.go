@@ -22,7 +22,7 @@ func TestStatusGolden(t *testing.T) {
 		s.Sample("The source has failed", func(tr *golden.Trouble) {
 			failure := &fs.PathError{Op: "open", Path: "/run/secrets/mysql", Err: syscall.EACCES}
 			r := bareRunner()
-			r.engine = inactiveRelay{}
+			r.relay = inactiveRelay{}
 			r.failure.Store(new(error(failure)))
 			tr.Status = r.Status
 		})

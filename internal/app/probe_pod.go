@@ -142,7 +142,7 @@ func (s *probedSource) classifyLeader(st *status.Status) sourceState {
 		return sourceExcused
 	}
 	// An address that leads to a replica looks like a primary that is read-only for a while.
-	switch s.runner.options().Member.Holders() {
+	switch s.runner.flags.Member.Holders() {
 	case lease.OneHolder:
 		return sourceExcused
 	case lease.SeveralHolders:
@@ -168,7 +168,7 @@ func (s *probedSource) runChecks(ctx context.Context) {
 func (s *probedSource) check(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, leaderCheckTimeout)
 	defer cancel()
-	report, _, err := check.Requirements(ctx, s.runner.config(), s.runner.options())
+	report, _, err := check.Requirements(ctx, s.runner.config(), s.runner.flags)
 	switch {
 	case ctx.Err() != nil:
 	case err != nil:

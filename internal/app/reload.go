@@ -295,7 +295,7 @@ func (r *Runner) checkRules(ctx context.Context, cfg *config.Config) error {
 		return err
 	}
 
-	flags := r.options()
+	flags := r.flags
 	report, err := check.Run(ctx, cfg, flags)
 	if err != nil {
 		return err

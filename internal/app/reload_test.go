@@ -93,7 +93,6 @@ func TestTheStatusIsIncompleteUntilAReloadHasItsResult(t *testing.T) {
 			if runner.relay, err = relay.New(o); err != nil {
 				t.Fatal(err)
 			}
-			runner.engine = runner.relay
 
 			err = reloader.Reload(t.Context(), func() (*config.Config, error) {
 				if s := runner.Status(); s.Problems != nil || !slices.Contains(s.Checking, problem.ReloadFailed) {

@@ -39,7 +39,7 @@ type Runner struct {
 	reloading    *atomic.Bool                      // whether the process is checking or applying a reload
 	reloadError  *atomic.Pointer[problem.Problem]  // why the process's last reload failed; holds nil if it did not
 	overlaps     atomic.Pointer[[]problem.Problem] // warnings about tables that other sources read too
-	misfits      atomic.Pointer[[]problem.Problem] // the tables that do not fit; see wireTableChecksLocked
+	misfits      atomic.Pointer[[]problem.Problem] // the tables that do not fit; see tableCheck
 	tableCount   atomic.Int64                      // how many tables the rules match
 
 	certificates atomic.Value // the setup.SectionCertificates that WatchCertificates found last
@@ -47,19 +47,18 @@ type Runner struct {
 	exitOnFailure bool                  // whether a failure ends the process, instead of leading to a restart
 	failure       atomic.Pointer[error] // why no relay is running; nil unless a restart is pending
 
-	// mu guards the fields below. openFirst also holds mu while it sets flags.Store.
+	// mu guards the fields below.
 	mu        sync.Mutex
 	cfg       *config.Config          // the configuration that should be running
 	fallback  *config.Config          // the configuration before the last reload, or nil
 	awaited   inspect.NewNames        // the tables that the relay reads under their old names
-	relay     *relay.Relay            // the latest relay, from which the next one inherits
-	engine    engine                  // the same relay, except in tests that script it
+	relay     engine                  // the latest relay, from which the next one inherits
 	relayCfg  *config.Config          // what relay was created from; differs from cfg during a reload
 	stopRelay context.CancelCauseFunc // ends the running relay; nil if none is running
 	replaced  chan struct{}           // closed once that relay has been replaced, or has ended
 }
 
-// engine is what a Runner needs of a relay.Relay.
+// engine is what a Runner needs of a relay.Relay. The tests of restarts script it.
 type engine interface {
 	httpd.Controls
 
@@ -73,14 +72,12 @@ type engine interface {
 // relay registers its metrics with reg, and they stay there until the next relay is created.
 func (r *Runner) Open(reg prometheus.Registerer) error {
 	r.metrics = &relay.Registrations{Registerer: reg}
-	return r.openFirst()
+	return r.openNext()
 }
 
-// openFirst creates a relay that inherits no open store: the first one of the process, or the first after a failure.
-func (r *Runner) openFirst() error {
+func (r *Runner) openNext() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-
 	return r.openNextLocked()
 }
 
@@ -100,13 +97,13 @@ func (r *Runner) openLocked() error {
 	if err != nil {
 		return err
 	}
-	o.Previous = r.relay
+	o.Previous, _ = r.relay.(*relay.Relay) // nil for the first relay
 	o.Watchers = slices.Concat(o.Watchers, r.countTablesLocked(), r.checkTablesLocked(),
 		r.followRenamesLocked(o.Target.RuleHistory))
 
 	next, err := relay.New(o)
 	if err == nil {
-		r.relay, r.engine, r.relayCfg = next, next, r.cfg
+		r.relay, r.relayCfg = next, r.cfg
 	}
 	return err
 }
@@ -136,7 +133,7 @@ func (r *Runner) runRelay(ctx context.Context) (again bool, err error) {
 	}
 	r.mu.Unlock()
 
-	err = r.engine.Run(ctx)
+	err = r.relay.Run(ctx)
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -173,16 +170,10 @@ func (r *Runner) config() *config.Config {
 	return r.cfg
 }
 
-func (r *Runner) options() setup.RunOptions {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.flags
-}
-
 func (r *Runner) reach() lease.Reach { return r.flags.Member.Reach() }
 
 func (r *Runner) current() engine {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.engine
+	return r.relay
 }

@@ -74,7 +74,7 @@ func (r *Runner) run(ctx context.Context) error {
 // runOnce runs the relay that Open created. After a failure, it creates another relay first.
 func (r *Runner) runOnce(ctx context.Context) error {
 	if r.pendingFailure() != nil {
-		if err := r.openFirst(); err != nil {
+		if err := r.openNext(); err != nil {
 			r.failure.Store(&err)
 			return err
 		}
@@ -82,7 +82,7 @@ func (r *Runner) runOnce(ctx context.Context) error {
 	}
 
 	err := r.runRelays(ctx)
-	return r.options().CompleteError(err)
+	return r.flags.CompleteError(err)
 }
 
 // pendingFailure returns the error after which the relay is about to be restarted, or nil.

@@ -37,7 +37,7 @@ func (s *script) runner(exit bool) *Runner {
 			return errScripted
 		}
 		r.metrics.MustRegister(prometheus.NewGauge(prometheus.GaugeOpts{Name: "ready", Help: "Of the test."}))
-		r.engine = &scriptedRelay{script: s}
+		r.relay = &scriptedRelay{script: s}
 		return nil
 	}
 	return r

@@ -55,8 +55,8 @@ type partitionState struct {
 	DiscardedChecksum setChecksum `json:"discarded_receipt,omitzero"`
 }
 
-// NewProgress decodes the committed offsets and their metadata, as returned by [publisher.Letters.Places]. If nothing is
-// stored for a partition, all its dead letters are pending.
+// NewProgress decodes the committed offsets and their metadata, as returned by [publisher.Letters.Places]. If nothing
+// is stored for a partition, all its dead letters are pending.
 func NewProgress(o Options, stored map[int32]publisher.Place) (*Progress, error) {
 	p := &Progress{options: o, partitions: map[int32]partitionState{}}
 	for partition, s := range stored {

@@ -21,7 +21,7 @@ import (
 const (
 	// MaxRows is the largest number of rows in a count. It bounds the memory that a permit takes.
 	MaxRows = 50_000
-	// MaxPermitBytes is the largest size of a permit's JSON that ReadPermit accepts.
+	// MaxPermitBytes is the largest size of a permit's JSON that Read accepts.
 	MaxPermitBytes = 32 << 20
 )
 

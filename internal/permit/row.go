@@ -2,7 +2,7 @@
 //
 // fix first counts the poison rows after the checkpoint, and looks each one up in its table to see whether the operator
 // has corrected it ([Count]). It then sends the halted relay a list of those rows ([Permit]). When the relay reaches a
-// listed INSERT in the binlog, it publishes the corrected row or discards the row, instead of halting ([PermitCursor]).
+// listed INSERT in the binlog, it publishes the corrected row or discards the row, instead of halting ([Cursor]).
 // The package does no I/O; package poisonread does the reading. See DESIGN.md.
 //
 // This file defines how a poison row is identified in the binlog and in its table, and which states it can have.

@@ -114,8 +114,8 @@ func (p *Poison) Error() string {
 	return text + p.DetailText()
 }
 
-// DetailText returns the part of the error message that follows the row and the reason. It begins with ": " unless it is
-// empty.
+// DetailText returns the part of the error message that follows the row and the reason. It begins with ": " unless it
+// is empty.
 func (p *Poison) DetailText() (text string) {
 	cause := p.Err
 	if routed, ok := errors.AsType[*router.Poison](cause); ok { // routed.Error() would repeat the row and the reason

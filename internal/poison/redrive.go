@@ -37,7 +37,7 @@ type DeadLetterInfo struct {
 
 // redrivableReasons are the poison reasons for which a dead letter can contain the complete record. Either Kafka or the
 // schema rejected the record, or the record was valid and was set aside: behind an earlier dead letter of its key
-// (reasonParked), or because the operator skipped its topic (reasonTopicSkipped).
+// (ReasonParked), or because the operator skipped its topic (ReasonTopicSkipped).
 //
 // Changing this set changes the meaning of stored data. A redrive stores the offset that it has reached in the
 // dead-letter topic, and a dead letter before that offset counts as published if [Redrive] accepts it.

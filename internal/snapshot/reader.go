@@ -47,8 +47,8 @@ const (
 	sayInterval = 10 * time.Second
 )
 
-// Reader reads the rows of tables step by step. It connects by itself, and again after every failure that time can heal. One goroutine calls Next and
-// what it gives; Status may be called by any.
+// Reader reads the rows of tables step by step. It connects by itself, and again after every failure that time can
+// heal. One goroutine calls Next and what it gives; Status may be called by any.
 type Reader struct {
 	o   Options
 	log *slog.Logger
@@ -153,9 +153,10 @@ func (r *Reader) Close() error {
 	return nil
 }
 
-// Next returns the next step. It blocks until there is one, connecting for ever; it returns when ctx ends, with a *binlog.SourceError, which time cannot
-// heal, or with a lasting *mysqlconn.ConnectError if every address gave one before the first connect. The step in which
-// the progress has an end (Step.Progress) is the last one. All calls share one ctx.
+// Next returns the next step. It blocks until there is one, connecting for ever; it returns when ctx ends, with a
+// *binlog.SourceError, which time cannot heal, or with a lasting *mysqlconn.ConnectError if every address gave one
+// before the first connect. The step in which the progress has an end (Step.Progress) is the last one. All calls share
+// one ctx.
 func (r *Reader) Next(ctx context.Context) (*Step, error) {
 	for {
 		step, err := r.next(ctx)
@@ -200,7 +201,8 @@ func (r *Reader) next(ctx context.Context) (*Step, error) {
 	if len(r.at.Tables) > 0 {
 		return &r.step, nil
 	}
-	// The transactions of a server that was asked before may be missing on this one: they are executed where they were read.
+	// The transactions of a server that was asked before may be missing on this one: they are executed where they were
+	// read.
 	executed, err := (&binlog.Conn{Conn: r.conn}).Executed(ctx, askTimeout)
 	if err != nil {
 		return nil, err

@@ -49,8 +49,9 @@ func (s *Step) end(progress *checkpoint.Snapshot) {
 	s.r.set(progress)
 }
 
-// NextRow gives the next row, or false behind the last one. The row's number is 0. A row beyond the row limit is one too, as in the binlog. Its error is a
-// *binlog.SourceError: a value that is not understood. A connection that ends, ends the step behind the row before.
+// NextRow gives the next row, or false behind the last one. The row's number is 0. A row beyond the row limit is one
+// too, as in the binlog. Its error is a *binlog.SourceError: a value that is not understood. A connection that ends,
+// ends the step behind the row before.
 func (s *Step) NextRow(row *binlog.Row) (bool, error) {
 	c := s.r.chunk
 	if s.progress != nil {
@@ -140,5 +141,6 @@ func (s *Step) Base() *checkpoint.Snapshot { return s.base }
 // Key is that of the row given last, as checkpoint.Snapshot.At takes it; valid until the next row.
 func (s *Step) Key() []byte { return s.key }
 
-// Position names the row given last: `snapshot:schema.table:key`, equal whenever the row is read. Valid until the next row.
+// Position names the row given last: `snapshot:schema.table:key`, equal whenever the row is read. Valid until the next
+// row.
 func (s *Step) Position() []byte { return s.position }

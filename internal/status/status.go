@@ -166,7 +166,7 @@ type Sink struct {
 	InFlightBytes        int64    `json:"in_flight_bytes"`
 	InFlightTransactions int      `json:"in_flight_transactions"`
 	OldestSeconds        float64  `json:"oldest_seconds"`
-	ParkedKeys           int      `json:"parked_keys"` // see SinkStats.ParkedKeys
+	ParkedKeys           int      `json:"parked_keys"` // see sink.Stats.ParkedKeys
 	Connected            []string `json:"connected,omitempty"`
 	Stalled              []string `json:"stalled,omitempty"`
 	LastError            string   `json:"last_error,omitempty"`

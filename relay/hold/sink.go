@@ -136,14 +136,14 @@ func rowTopic(rec *router.Record) string {
 	return rec.Topic
 }
 
-// Publish implements sink.Sink. If rec.Subject is still set, the value has not been encoded with its schema yet, and the
-// record is held until the schema is available.
+// Publish implements sink.Sink. If rec.Subject is still set, the value has not been encoded with its schema yet, and
+// the record is held until the schema is available.
 func (h *Sink) Publish(ctx context.Context, rec *router.Record, seq uint64) error {
 	return h.submit(ctx, rec, seq, noPoison)
 }
 
-// Refuse implements sink.Sink. rec cannot be published, but is queued nevertheless, so that the poison policy applies to it
-// after the earlier records of its key. If there are none, the real sink returns poison as the error.
+// Refuse implements sink.Sink. rec cannot be published, but is queued nevertheless, so that the poison policy applies
+// to it after the earlier records of its key. If there are none, the real sink returns poison as the error.
 func (h *Sink) Refuse(ctx context.Context, rec *router.Record, seq uint64, poison *poison.Poison) error {
 	return h.submit(ctx, rec, seq, poison)
 }
@@ -271,8 +271,8 @@ func (h *Sink) AckHeld(seqs []uint64) []uint64 {
 // DrainAll waits until Kafka has acknowledged all records, including the held records. After a halt at a poison row, it
 // waits only for the real sink.
 //
-// Unless waitForStalled is set, DrainAll does not wait for a stall to end. During a stall it returns errOnlyStalled once
-// the other topics are done, or after SinkOptions.DrainTimeout.
+// Unless waitForStalled is set, DrainAll does not wait for a stall to end. During a stall it returns errOnlyStalled
+// once the other topics are done, or after SinkOptions.DrainTimeout.
 func (h *Sink) DrainAll(ctx context.Context, waitForStalled bool) error {
 	began := time.Now()
 	for ctx.Err() == nil {

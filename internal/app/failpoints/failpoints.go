@@ -3,8 +3,8 @@
 //
 // OUTBOX_RELAY_FAILPOINT=acked:1,before-save:2 waits for the first hit of "acked" and then for the second one of
 // "before-save", and sends SIGKILL there. With ",freeze" at the end it deadlocks there instead. The points are those of
-// package relay, the Step constants of package internal/kafka/publisher, and those of the checkpoint file: save-created,
-// save-written, save-synced, save-renamed and save-durable, each right after that step.
+// package relay, the Step constants of package internal/kafka/publisher, and those of the checkpoint file:
+// save-created, save-written, save-synced, save-renamed and save-durable, each right after that step.
 package failpoints
 
 import (

@@ -28,7 +28,8 @@ func MissingPoisonTopic(ctx context.Context, cfg *config.Config, rule int) strin
 	return topic
 }
 
-// DeadLetterACLs implements relay.DeadLetterTopics.MissingACLs. "config grants" prints these only for the policy dead_letter.
+// DeadLetterACLs implements relay.DeadLetterTopics.MissingACLs. "config grants" prints these only for the policy
+// dead_letter.
 func DeadLetterACLs(ctx context.Context, cfg *config.Config, rule int) (grants problem.Steps, unwritable bool) {
 	topic := PoisonOfRule(cfg, rule).Topic
 	grants, denied, _ := missingACLs(ctx, cfg, []string{topic}, deadletter.Group(cfg.Name))

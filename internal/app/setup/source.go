@@ -155,8 +155,8 @@ func OutboxTables(cfg *config.Config) (names []catalog.TableName) {
 	return names
 }
 
-// WatchedTables returns the tables whose rows a binlog reader decodes. These are the tables of the rules, and the former
-// names of renamed tables. If only is set and has a rule, that table is watched instead of all others.
+// WatchedTables returns the tables whose rows a binlog reader decodes. These are the tables of the rules, and the
+// former names of renamed tables. If only is set and has a rule, that table is watched instead of all others.
 func WatchedTables(
 	cfg *config.Config, rules *router.Router, former []catalog.TableName, only catalog.TableName,
 ) (watched []catalog.TableName) {

@@ -32,7 +32,7 @@ const (
 	glanceDepth = 20
 )
 
-// Review implements relay.Options.Review.
+// Review implements relay.Reviewer.Review.
 func Review(
 	ctx context.Context, cfg *config.Config, f setup.RunOptions, c *checkpoint.Checkpoint, first bool,
 ) *problem.Problem {

@@ -75,7 +75,7 @@ func (u *undone) sinceNewStart(ctx context.Context, cfg *config.Config) *undone 
 	return u
 }
 
-// ReviewIDs implements relay.Options.ReviewIDs.
+// ReviewIDs implements relay.Reviewer.ReviewIDs.
 func ReviewIDs(
 	ctx context.Context, cfg *config.Config, table string, before, row checkpoint.HighestID,
 ) *problem.Problem {

@@ -110,7 +110,7 @@ type partitionCount struct {
 }
 
 // Backlog reports a relay's pending dead letters as problems, and exports their number and age as metrics. The metrics
-// of a topic are absent while the topic cannot be read. Backlog implements relay.DeadLetterBacklog.
+// of a topic are absent while the topic cannot be read.
 //
 // There are two ways to count. Both store their results in forMetrics and lastKnown, whose maps are replaced and never
 // modified, so readers need no lock.

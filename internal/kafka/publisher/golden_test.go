@@ -80,7 +80,7 @@ func TestStatusGolden(t *testing.T) {
 			addStall(tr, advisor, Stall{Topic: golden.Topic, Reason: StallPoison}, brokersFault)
 		})
 		s.Wording("internal/sink", "AddSchemaWait")
-		s.Wording("relay", "awaitSchema")
+		s.Wording("relay/hold", "AwaitSchema")
 		s.Wording("relay", "whyBlocked")
 	})
 

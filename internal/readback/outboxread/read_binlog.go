@@ -20,9 +20,9 @@ import (
 // This file reads past outbox rows from the binlog, which has each row as it was inserted, even if the row has since
 // been changed or deleted. The main callers are verify and replay.
 //
-// It uses the relay's own binlog reader (a binlog.TransactionReader), which is built to run forever. To make the read finite,
-// readAndAdvance first notes which transactions the server has committed, and stops when it has read them. It also
-// stops at the end of the selected time range, or if the server stays unreachable.
+// It uses the relay's own binlog reader (a binlog.TransactionReader), which is built to run forever. To make the read
+// finite, readAndAdvance first notes which transactions the server has committed, and stops when it has read them. It
+// also stops at the end of the selected time range, or if the server stays unreachable.
 
 // clockSlack is how far a read continues past the end of a time range. Commit times are not strictly increasing in the
 // binlog, so a transaction in the range can follow a transaction that is after the range.

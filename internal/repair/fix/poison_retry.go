@@ -52,7 +52,7 @@ func (pr *problemRun) retryHalt(ctx context.Context, halt *status.Halt) (advance
 
 // awaitRow waits until the relay has published the row of a halt, or has halted again, and returns nil in both cases.
 // If another problem blocks publishing for too long, it returns an error that keeps the problem open. To wait for an
-// arbitrary transaction, callers pass a HaltStatus that has only a GTID.
+// arbitrary transaction, callers pass a status.Halt that has only a GTID.
 func (pr *problemRun) awaitRow(ctx context.Context, halt *status.Halt) error {
 	defer pr.Operator.ShowProgress(waitingForRelay)()
 	row := &retriedRow{problemRun: pr, halt: halt}

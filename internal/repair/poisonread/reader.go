@@ -1,6 +1,6 @@
 // Package poisonread reads poison rows from the binlog, and their current versions from their tables. The binlog keeps
 // the values that were inserted, so an operator's correction can only be found by looking the row up by its primary
-// key. Package poisonrows defines the results, and decides what happens to each row.
+// key. Package permit defines the results, and decides what happens to each row.
 //
 // fix uses this package to count the poison rows (count.go), and replay uses it to find corrected rows (classify.go).
 // This file has the lookup that both share, and ReadVersions, which builds the records of the corrected rows when the

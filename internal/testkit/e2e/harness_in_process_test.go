@@ -124,11 +124,10 @@ func (p *inprocess) openSink(t *testing.T, log *slog.Logger) func(sink.Hooks, pr
 				allowed = func() bool { return !g.shut.Load() && h.Allowed() }
 			}
 			opened++
-			k, err := publisher.New(publisher.Options{Brokers: p.kafka.Addrs(), Logger: log}, sink.Hooks{
+			return publisher.New(publisher.Options{Brokers: p.kafka.Addrs(), Logger: log}, sink.Hooks{
 				Acked: h.Acked, Allowed: allowed,
 				Poisoned: func(e *poison.Poison) { t.Errorf("a record is poison: %v", e) },
 			})
-			return realSink{k}, err
 		}
 		if p.wrapSink == nil {
 			return open(h)
@@ -170,18 +169,6 @@ func (r *running) waitSaved(t *testing.T, s *e2e.Site) {
 		saved, err := gtid.ParseSet(st.Checkpoint.GTIDSet)
 		return err == nil && saved.ContainsSet(executed)
 	})
-}
-
-// realSink is a publisher.Publisher as a sink.Sink.
-type realSink struct{ *publisher.Publisher }
-
-func (s realSink) Stats() sink.Stats {
-	st := s.Publisher.Stats()
-	return sink.Stats{Records: st.Records, Bytes: st.Bytes, OldestAge: st.OldestAge, Connected: st.Connected}
-}
-
-func (s realSink) Refuse(_ context.Context, _ *router.Record, _ uint64, p *poison.Poison) error {
-	return p
 }
 
 // sharedStore is a checkpoint store that several relays can have open, as those in MySQL or Kafka: only the fencing token keeps them apart.
