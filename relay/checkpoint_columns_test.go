@@ -25,7 +25,8 @@ func TestRememberedColumnsGoWithThePosition(t *testing.T) {
 		}
 		var got []string
 		open := g.mysql.OpenSource
-		g.mysql.OpenSource = func(start *gtid.Set, hooks binlog.Hooks, reg prometheus.Registerer) (binlog.TransactionReader, error) {
+		g.mysql.OpenSource = func(start *gtid.Set, hooks binlog.Hooks, reg prometheus.Registerer) (binlog.TransactionReader,
+			error) {
 			got = append(got, string(hooks.Columns))
 			return open(start, hooks, reg)
 		}

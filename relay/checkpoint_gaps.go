@@ -140,7 +140,8 @@ func (s *session) examineGaps(ctx context.Context) {
 		if err := g.examine(ctx, time.Since(lastAnswer)); err == nil {
 			lastAnswer = time.Now()
 		} else if ctx.Err() == nil {
-			s.log.Warn("cannot check whether a start or a change of rules has left out rows; retrying", "err", status.Sentence(err))
+			s.log.Warn("cannot check whether a start or a change of rules has left out rows; retrying",
+				"err", status.Sentence(err))
 		}
 		async.Notify(s.saver.requested)
 

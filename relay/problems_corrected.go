@@ -64,7 +64,8 @@ func (o *Options) topicRowsAlreadyListed(topic, table string, c *checkpoint.Chec
 
 	// The rows are still waiting for the topic, or a skip of a topic has discarded them or made dead letters of them. For
 	// the last two, only the reason is checked, and not which topic was skipped.
-	if st.Stall != nil && slices.ContainsFunc(st.Stall.Topics, func(t status.StalledTopic) bool { return t.Topic == topic }) {
+	isTopic := func(t status.StalledTopic) bool { return t.Topic == topic }
+	if st.Stall != nil && slices.ContainsFunc(st.Stall.Topics, isTopic) {
 		return true
 	}
 	if n := c.Skipped.Of(table); n != nil && slices.Contains(n.Reasons, poison.ReasonTopicSkipped) {

@@ -29,7 +29,9 @@ func stallProblemOf(topic sink.StalledTopic, written ...string) problem.Problem 
 	p.Topic = topic.Name
 	found.add(p)
 
-	st := &status.Status{Stall: &status.Stall{Topics: []status.StalledTopic{{Topic: topic.Name, Rows: 3, SkipCommand: "skip"}}}}
+	st := &status.Status{
+		Stall: &status.Stall{Topics: []status.StalledTopic{{Topic: topic.Name, Rows: 3, SkipCommand: "skip"}}},
+	}
 	found.finish(st)
 	return st.Problems[0]
 }

@@ -66,7 +66,7 @@ type activities struct{ pump, acks, saver activity }
 type watchdog struct {
 	failedChecks        atomic.Int32                  // seconds since progress was last seen
 	suspect             atomic.Pointer[string]        // the part that was stuck at the last finished Status call, or nil
-	unwatchedStatsCalls atomic.Int32                  // running calls of Sink.Stats, counted unless Target.WatchSink is set
+	unwatchedStatsCalls atomic.Int32                  // running calls of Sink.Stats; 0 with Target.WatchSink
 	frozen              atomic.Pointer[status.Status] // replaces the status once the relay has given up
 	tenure              atomic.Pointer[tenure]        // whose lease is to be given up
 	lastStates          [3]uint64                     // of the three activities; used only by Relay.stuckPart

@@ -163,7 +163,8 @@ func TestOtherTopicsAndServersDoNotWidenASkip(t *testing.T) {
 	skip := checkpoint.TopicSkip{Topic: "orders", Partitions: 1, Listed: readThrough(20)}
 
 	for _, rec := range []*router.Record{
-		at("other", server+":1#0"), poison.NewDeadLetter(at("other", server+":2#0"), &poison.Poison{Reason: "r"}, "dead", "n", time.Now()),
+		at("other", server+":1#0"), poison.NewDeadLetter(at("other", server+":2#0"), &poison.Poison{Reason: "r"}, "dead", "n",
+			time.Now()),
 		at("orders", "snapshot:app.o:1#0"), at("orders", trialRow), at("orders", server+":12#0"),
 	} {
 		extendSkipToRecord(&skip, digitSink{}, rec)

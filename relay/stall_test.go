@@ -14,7 +14,8 @@ func TestOtherTopicsDoNotCountAsFlowingWhileNothingMoves(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &stalls{opts: &Options{Heartbeat: time.Second}, progress: newProgress(checkpoint.NewTracker(readThrough(1)))}
 		expect := func(when string, flowing bool) {
-			if why := s.whyBlocked(&status.Status{Source: status.Source{Connected: true}}, true, false); (why.What == "") != flowing {
+			if why := s.whyBlocked(&status.Status{Source: status.Source{Connected: true}}, true,
+				false); (why.What == "") != flowing {
 				t.Errorf("%s: blocked by %q", when, why.What)
 			}
 		}

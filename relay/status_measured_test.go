@@ -43,7 +43,9 @@ func TestWhichChecksOfASessionHaveNoResult(t *testing.T) {
 			[]problem.Code{problem.TableFailing},
 		},
 		"the retention of the binlog is unknown": {
-			func(s *session, _ *status.Status, _ *sink.Stats) { s.headroom.keptIsKnown = false }, []problem.Code{problem.PurgeNear},
+			func(s *session, _ *status.Status, _ *sink.Stats) {
+				s.headroom.keptIsKnown = false
+			}, []problem.Code{problem.PurgeNear},
 		},
 		"the cleanup has not begun": {
 			func(s *session, _ *status.Status, _ *sink.Stats) {

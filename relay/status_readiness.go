@@ -94,7 +94,9 @@ func probeBlockers(err error) []blocker {
 	case coded.Code == problem.MySQLUnavailable:
 		return []blocker{blocking(status.CauseSource, problem.From(coded.Code, err))}
 	case coded.Code != "": // Schema Registry
-		return []blocker{blocking(status.CauseKafka, problem.From(coded.Code, err).After("this instance could not publish: "))}
+		return []blocker{
+			blocking(status.CauseKafka, problem.From(coded.Code, err).After("this instance could not publish: ")),
+		}
 	case err == nil:
 		return nil
 	case errors.Is(err, standby.ErrNotProbed):
@@ -102,7 +104,9 @@ func probeBlockers(err error) []blocker {
 	case errors.As(err, new(*checkpoint.Error)):
 		return []blocker{blocking(status.CauseCheckpoint, problem.From(problem.CheckpointFailing, err))}
 	}
-	return []blocker{blocking(status.CauseKafka, problem.From(problem.KafkaUnavailable, err).After("Kafka cannot be used: "))}
+	return []blocker{
+		blocking(status.CauseKafka, problem.From(problem.KafkaUnavailable, err).After("Kafka cannot be used: ")),
+	}
 }
 
 // activeBlockers returns the reasons why an active instance is not ready, apart from a halt.

@@ -58,7 +58,8 @@ func TestARedrivenLetterNeverBecomesATombstone(t *testing.T) {
 		{nil, false, true}, // it was a tombstone
 	} {
 		rec := &router.Record{Topic: "t", Key: []byte("k"), Value: c.value, Partition: router.AnyPartition}
-		letter := poison.NewDeadLetter(rec, &poison.Poison{Reason: "too_large", Position: "g#0"}, "dead", "orders", time.Now())
+		letter := poison.NewDeadLetter(rec, &poison.Poison{Reason: "too_large", Position: "g#0"}, "dead", "orders",
+			time.Now())
 		if c.dropped {
 			letter.Value = nil
 		}
@@ -73,7 +74,8 @@ func TestARedrivenLetterNeverBecomesATombstone(t *testing.T) {
 func TestALetterWithoutATopicIsReadAndNotRedriven(t *testing.T) {
 	t.Parallel()
 	rec := &router.Record{Key: []byte("k"), Value: []byte("v"), Partition: router.AnyPartition}
-	letter := poison.NewDeadLetter(rec, &poison.Poison{Reason: "null_topic", Table: "app.t", Position: "g#0"}, "dead", "orders", time.Now())
+	letter := poison.NewDeadLetter(rec, &poison.Poison{Reason: "null_topic", Table: "app.t", Position: "g#0"}, "dead",
+		"orders", time.Now())
 	if d, ok := poison.ReadDeadLetter(letter); !ok || d.Reason != "null_topic" || d.Topic != "" {
 		t.Errorf("read as %+v, %v", d, ok)
 	}
@@ -99,12 +101,14 @@ func TestARedrivenLetterHasTheTimestampOfItsRow(t *testing.T) {
 		{"invalid_timestamp", &router.Poison{Reason: router.ReasonInvalidTimestamp}, row, false}, // the row's column is NULL
 	} {
 		rec := &router.Record{Topic: "t", Key: []byte("k"), Value: []byte("v"), Partition: router.AnyPartition, TimestampMillis: c.stamp}
-		letter := poison.NewDeadLetter(rec, &poison.Poison{Reason: c.reason, Err: c.err, Position: "g#0"}, "dead", "orders", time.Now())
+		letter := poison.NewDeadLetter(rec, &poison.Poison{Reason: c.reason, Err: c.err, Position: "g#0"}, "dead", "orders",
+			time.Now())
 		if refused := c.reason != "too_large"; refused != (letter.TimestampMillis != c.stamp) {
 			t.Errorf("%s: the letter has the timestamp %d", c.reason, letter.TimestampMillis)
 		}
 		if c.reason == "too_large" { // the topic of letters refuses the timestamp
-			if letter = poison.FallbackDeadLetter(letter, &poison.Poison{Reason: "invalid_timestamp"}, time.Now()); letter.Value == nil || letter.TimestampMillis == row {
+			if letter = poison.FallbackDeadLetter(letter, &poison.Poison{Reason: "invalid_timestamp"},
+				time.Now()); letter.Value == nil || letter.TimestampMillis == row {
 				t.Errorf("instead of the letter there is %+v", letter)
 			}
 		}

@@ -98,7 +98,8 @@ func (h *Sink) logChanges(before, now *Report) {
 	}
 
 	if before.Err == nil && now.Err != nil {
-		h.opts.Logger.Warn("cannot spool the rows of stalled topics; all topics will wait once memory is full", "err", now.Err)
+		h.opts.Logger.Warn("cannot spool the rows of stalled topics; all topics will wait once memory is full",
+			"err", now.Err)
 	}
 }
 

@@ -80,7 +80,8 @@ type Server struct {
 func Listen(o Options) (*Server, error) {
 	l, err := net.Listen("tcp", o.Address)
 	if errors.Is(err, syscall.EADDRINUSE) {
-		return nil, fmt.Errorf("http.address %s is in use by another program; stop it or set http.address to a free port", o.Address)
+		return nil, fmt.Errorf("http.address %s is in use by another program; stop it or set http.address to a free port",
+			o.Address)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("cannot listen on http.address %s: %w", o.Address, err)

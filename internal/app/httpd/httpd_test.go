@@ -74,10 +74,14 @@ func ask(t *testing.T, method, url string) (*http.Response, string) {
 }
 
 var active = status.Status{
-	Name: "orders", Instance: "host/1", Role: status.RoleActive, Ready: true, StartedAt: time.Now().Add(-time.Minute), LagSeconds: 1.25, CaughtUp: true,
-	Source:     status.Source{Connected: true, Address: "db1:3306", ServerUUID: "11111111-1111-1111-1111-111111111111"},
-	Sink:       status.Sink{InFlightRecords: 17, InFlightBytes: 5000, InFlightTransactions: 3, OldestSeconds: 1.2},
-	Checkpoint: status.Checkpoint{GTIDSet: "11111111-1111-1111-1111-111111111111:1-99", BinlogFile: "binlog.000007", Position: 4711, SavedAt: time.Now()},
+	Name: "orders", Instance: "host/1", Role: status.RoleActive, Ready: true, StartedAt: time.Now().Add(-time.Minute),
+	LagSeconds: 1.25, CaughtUp: true,
+	Source: status.Source{Connected: true, Address: "db1:3306", ServerUUID: "11111111-1111-1111-1111-111111111111"},
+	Sink:   status.Sink{InFlightRecords: 17, InFlightBytes: 5000, InFlightTransactions: 3, OldestSeconds: 1.2},
+	Checkpoint: status.Checkpoint{
+		GTIDSet: "11111111-1111-1111-1111-111111111111:1-99", BinlogFile: "binlog.000007", Position: 4711,
+		SavedAt: time.Now(),
+	},
 }
 
 func notReady() status.Status {
@@ -110,7 +114,9 @@ func TestReadyzTellsTheRoleOrTheReason(t *testing.T) {
 func TestHeadHasTheStatusOfGetAndNoBody(t *testing.T) {
 	t.Parallel()
 	url := start(t, notReady())
-	for path, code := range map[string]int{"/": 200, "/healthz": 200, "/readyz": 503, "/status": 200, "/metrics": 200, "/nowhere": 404} {
+	for path, code := range map[string]int{
+		"/": 200, "/healthz": 200, "/readyz": 503, "/status": 200, "/metrics": 200, "/nowhere": 404,
+	} {
 		response, body := ask(t, http.MethodHead, url+path)
 		get, _ := ask(t, http.MethodGet, url+path)
 		if response.StatusCode != code || get.StatusCode != code || body != "" {
@@ -132,7 +138,8 @@ func TestStatusIsTheWholeState(t *testing.T) {
 	if err := json.Unmarshal([]byte(body), &got); err != nil {
 		t.Fatal(err)
 	}
-	if got.Name != "orders" || got.Cause != status.CauseTopic || got.Checkpoint.GTIDSet != active.Checkpoint.GTIDSet || got.Sink.InFlightRecords != 17 {
+	if got.Name != "orders" || got.Cause != status.CauseTopic || got.Checkpoint.GTIDSet != active.Checkpoint.GTIDSet ||
+		got.Sink.InFlightRecords != 17 {
 		t.Errorf("got %+v", got)
 	}
 }
@@ -160,7 +167,8 @@ func TestThePageShowsWhatPeopleLookFor(t *testing.T) {
 		}
 	}
 	halted := active
-	halted.Ready, halted.Cause, halted.Halted, halted.Reason = false, status.CauseHalted, "halted at transaction x", "halted at transaction x"
+	halted.Ready, halted.Cause, halted.Halted, halted.Reason = false, status.CauseHalted, "halted at transaction x",
+		"halted at transaction x"
 	if _, body = ask(t, http.MethodGet, start(t, halted)+"/"); !strings.Contains(body, ">Halted<") {
 		t.Error("a halt is not shown")
 	}
@@ -292,7 +300,8 @@ func TestAPortInUseIsNamed(t *testing.T) {
 	}
 	defer l.Close()
 	_, err = httpd.Listen(httpd.Options{Address: l.Addr().String()})
-	if err == nil || !strings.Contains(err.Error(), l.Addr().String()+" is in use") || !strings.Contains(err.Error(), "set http.address") {
+	if err == nil || !strings.Contains(err.Error(), l.Addr().String()+" is in use") ||
+		!strings.Contains(err.Error(), "set http.address") {
 		t.Errorf("got %v", err)
 	}
 }
@@ -327,9 +336,11 @@ func TestOnlyProgramsOnThisMachineMayPause(t *testing.T) {
 		{"/pause", []string{httpd.ControlHeader, "1"}, 200, "paused\n"},
 		{"/resume", []string{httpd.ControlHeader, "1"}, 503, "the disk is full\n"},
 		{"/pause", nil, 403, "the header Outbox-Relay-Control: 1 is missing"},
-		{"/pause", []string{httpd.ControlHeader, "1", "Origin", "http://localhost:9733"}, 403, "a browser may not do this (Origin)"},
+		{"/pause", []string{httpd.ControlHeader, "1", "Origin", "http://localhost:9733"}, 403,
+			"a browser may not do this (Origin)"},
 		{"/pause", []string{httpd.ControlHeader, "1", "Sec-Fetch-Site", "cross-site"}, 403, "a browser may not do this"},
-		{"/pause", []string{httpd.ControlHeader, "1", "X-Forwarded-For", "10.0.0.7"}, 403, "through a proxy (X-Forwarded-For)"},
+		{"/pause", []string{httpd.ControlHeader, "1", "X-Forwarded-For", "10.0.0.7"}, 403,
+			"through a proxy (X-Forwarded-For)"},
 		{"/pause?source=other", []string{httpd.ControlHeader, "1"}, 404, `no source is called "other"; there are orders`},
 		{"/skip?position=x", nil, 403, "the header Outbox-Relay-Control: 1 is missing"},
 		{"/skip?position=x", []string{httpd.ControlHeader, "1", "Origin", "null"}, 403, "a browser may not do this"},
@@ -371,12 +382,14 @@ func TestSeveralRelaysAreAList(t *testing.T) {
 	t.Cleanup(func() { server.Close() })
 	url := "http://" + server.Addr()
 	response, body := ask(t, http.MethodGet, url+"/readyz")
-	if want := "orders-a active\norders-b not ready: topic <orders> does not exist\n"; response.StatusCode != http.StatusServiceUnavailable || body != want {
+	const wantBody = "orders-a active\norders-b not ready: topic <orders> does not exist\n"
+	if response.StatusCode != http.StatusServiceUnavailable || body != wantBody {
 		t.Errorf("got %d %q, want 503 %q", response.StatusCode, body, want)
 	}
 	_, body = ask(t, http.MethodGet, url+"/status")
 	var v status.Overview
-	if err := json.Unmarshal([]byte(body), &v); err != nil || v.Name != "orders" || v.Ready || len(v.Sources) != 2 || v.Sources[1].Name != "orders-b" {
+	if err := json.Unmarshal([]byte(body), &v); err != nil || v.Name != "orders" || v.Ready || len(v.Sources) != 2 ||
+		v.Sources[1].Name != "orders-b" {
 		t.Errorf("got %+v, %v", v, err)
 	}
 	_, body = ask(t, http.MethodGet, url+"/")
@@ -387,10 +400,13 @@ func TestSeveralRelaysAreAList(t *testing.T) {
 			t.Errorf("the page lacks %q", want)
 		}
 	}
-	if _, body = ask(t, http.MethodGet, url+"/?source=b"); !strings.Contains(body, "Not ready") || !strings.Contains(body, "<h1>orders-b</h1>") {
+	if _, body = ask(t, http.MethodGet, url+"/?source=b"); !strings.Contains(body, "Not ready") ||
+		!strings.Contains(body, "<h1>orders-b</h1>") {
 		t.Error("the page of one relay is not that")
 	}
-	for path, want := range map[string]string{"/pause?source=b": "orders-b: paused\n", "/pause": "orders-a: paused\norders-b: paused\n"} {
+	for path, want := range map[string]string{
+		"/pause?source=b": "orders-b: paused\n", "/pause": "orders-a: paused\norders-b: paused\n",
+	} {
 		request, err := http.NewRequest(http.MethodPost, url+path, nil)
 		if err != nil {
 			t.Fatal(err)

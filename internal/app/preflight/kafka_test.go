@@ -48,9 +48,11 @@ func TestTopicsOfTheRules(t *testing.T) {
 	tooFewReplicas := k.NewTopic(t, 1, map[string]string{"min.insync.replicas": "2"})
 	pattern := k.NewTopic(t, 1, nil)
 	o := options(t,
-		router.Rule{Table: "app.a", Topic: ordinary}, router.Rule{Table: "app.b", Topic: small}, router.Rule{Table: "app.c", Topic: compacted},
+		router.Rule{Table: "app.a", Topic: ordinary}, router.Rule{Table: "app.b", Topic: small},
+		router.Rule{Table: "app.c", Topic: compacted},
 		router.Rule{Table: "app.d", Topic: tooFewReplicas}, router.Rule{Table: "app.e", Topic: "missing-topic"},
-		router.Rule{Table: "app.f", Topic: pattern[:len(pattern)-4] + "{event_type}"}, router.Rule{Table: "app.g", Topic: "none-of-{event_type}"})
+		router.Rule{Table: "app.f", Topic: pattern[:len(pattern)-4] + "{event_type}"},
+		router.Rule{Table: "app.g", Topic: "none-of-{event_type}"})
 	o.Kafka = publisher.Options{Brokers: []string{at, nothingListens}}
 	o.DeadLetterTopics = []string{"missing-letters"}
 	r := run(t, o)
@@ -58,13 +60,16 @@ func TestTopicsOfTheRules(t *testing.T) {
 	expect(t, r, "kafka", "brokers", preflight.OK, "1 broker is reachable")
 	expect(t, r, "kafka", "broker "+nothingListens, preflight.Warning, "nothing listens")
 	expect(t, r, "kafka", "producer id", preflight.OK)
-	expect(t, r, "kafka", "topic "+ordinary, preflight.Warning, "3 partitions, replication factor 1, min.insync.replicas 1")
+	expect(t, r, "kafka", "topic "+ordinary, preflight.Warning,
+		"3 partitions, replication factor 1, min.insync.replicas 1")
 	expect(t, r, "kafka", "topic "+small, preflight.Warning,
 		"up to 2.0 KiB (max.message.bytes), but limits.row allows rows up to 16.0 MiB",
 		"kafka-configs.sh", "max.message.bytes=1048588")
 	expect(t, r, "kafka", "topic "+compacted, preflight.Warning, "the topic is compacted", "cleanup.policy=delete")
 	expect(t, r, "kafka", "topic "+tooFewReplicas, preflight.Warning, "older than Kafka 3.7", "min.insync.replicas=1")
-	expect(t, r, "kafka", "topic missing-topic", preflight.Failed, "does not exist", "kafka-topics.sh --bootstrap-server "+at+","+nothingListens+" --create --topic missing-topic --partitions 6 --replication-factor 1")
+	expect(t, r, "kafka", "topic missing-topic", preflight.Failed, "does not exist",
+		"kafka-topics.sh --bootstrap-server "+at+","+nothingListens+
+			" --create --topic missing-topic --partitions 6 --replication-factor 1")
 	expect(t, r, "kafka", "topics "+pattern[:len(pattern)-4]+"{event_type}", preflight.OK,
 		"1 topic of the cluster matches")
 	expect(t, r, "kafka", "topic "+pattern, preflight.Warning, "1 partition,")
@@ -73,7 +78,8 @@ func TestTopicsOfTheRules(t *testing.T) {
 
 	o.Kafka.CreateTopics = publisher.CreateTopics{Enabled: true, Partitions: 2, ReplicationFactor: 1}
 	r = run(t, o)
-	expect(t, r, "kafka", "topic missing-topic", preflight.OK, "the relay creates it with 2 partitions, replication factor 1")
+	expect(t, r, "kafka", "topic missing-topic", preflight.OK,
+		"the relay creates it with 2 partitions, replication factor 1")
 	expect(t, r, "kafka", "topics none-of-{event_type}", preflight.OK, "the relay creates topics")
 	o.Kafka.CreateTopics.ReplicationFactor = 3
 	expect(t, run(t, o), "kafka", "topic missing-topic", preflight.Failed,
@@ -122,7 +128,8 @@ func TestTheTopicOfTheCheckpoint(t *testing.T) {
 	several := k.NewTopic(t, 3, map[string]string{"cleanup.policy": "compact"})
 	expect(t, look(several), "kafka", "checkpoint topic "+several, preflight.Failed, "has 3 partitions", "kafka-topics.sh")
 	deleted := k.NewTopic(t, 1, map[string]string{"cleanup.policy": "delete"})
-	expect(t, look(deleted), "kafka", "checkpoint topic "+deleted, preflight.Failed, "cleanup.policy=delete", "kafka-configs.sh", "cleanup.policy=compact")
+	expect(t, look(deleted), "kafka", "checkpoint topic "+deleted, preflight.Failed, "cleanup.policy=delete",
+		"kafka-configs.sh", "cleanup.policy=compact")
 }
 
 func TestUnreadableCleanupPolicyIsAWarning(t *testing.T) {
@@ -150,10 +157,11 @@ func TestAClusterThatDemandsALogin(t *testing.T) {
 	k := sandbox.RunKafka(t, sandbox.KafkaOptions{Properties: map[string]string{
 		"listener.security.protocol.map":               "CLIENT:SASL_PLAINTEXT,INTERNAL:PLAINTEXT,CONTROLLER:PLAINTEXT",
 		"listener.name.client.sasl.enabled.mechanisms": "PLAIN",
-		"listener.name.client.plain.sasl.jaas.config":  `org.apache.kafka.common.security.plain.PlainLoginModule required user_relay="relay";`,
-		"sasl.enabled.mechanisms":                      "PLAIN",
-		"authorizer.class.name":                        "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
-		"super.users":                                  "User:ANONYMOUS",
+		"listener.name.client.plain.sasl.jaas.config": `org.apache.kafka.common.security.plain.PlainLoginModule ` +
+			`required user_relay="relay";`,
+		"sasl.enabled.mechanisms": "PLAIN",
+		"authorizer.class.name":   "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+		"super.users":             "User:ANONYMOUS",
 	}})
 	at := k.Addrs()[0]
 	if err := k.CreateTopic(context.Background(), "orders", 1, 0, nil); err != nil {
@@ -177,12 +185,16 @@ func TestAClusterThatDemandsALogin(t *testing.T) {
 	expect(t, r, "kafka", "topic orders", preflight.Failed, "may not write to this topic", "kafka-acls.sh",
 		"--allow-principal User:relay --operation Write", "--topic orders")
 
-	if err := k.CreateTopic(context.Background(), "place", 1, 0, map[string]string{"cleanup.policy": "compact"}); err != nil {
+	if err := k.CreateTopic(context.Background(), "place", 1, 0,
+		map[string]string{"cleanup.policy": "compact"}); err != nil {
 		t.Fatal(err)
 	}
-	o.CheckpointTopic = &kafkastore.Options{Name: "test", Topic: "place", Brokers: []string{at}, Conn: conn.Options{SASL: o.Kafka.SASL}}
+	o.CheckpointTopic = &kafkastore.Options{
+		Name: "test", Topic: "place", Brokers: []string{at}, Conn: conn.Options{SASL: o.Kafka.SASL},
+	}
 	r = run(t, o)
-	expect(t, r, "kafka", "checkpoint topic place", preflight.Failed, "not authorized", "--allow-principal User:relay --operation Read --operation Write", "--topic place")
+	expect(t, r, "kafka", "checkpoint topic place", preflight.Failed, "not authorized",
+		"--allow-principal User:relay --operation Read --operation Write", "--topic place")
 	expect(t, r, "kafka", "transactional.id test", preflight.Failed, "--allow-principal User:relay",
 		"--operation Write --transactional-id test")
 }

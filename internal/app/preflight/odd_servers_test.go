@@ -54,7 +54,9 @@ func TestTLSForABrokerThatHasNone(t *testing.T) {
 	t.Parallel()
 	at := sandbox.SharedKafka(t).Addrs()[0]
 	o := options(t)
-	o.Kafka = publisher.Options{Brokers: []string{at}, TLS: func(string) (*tls.Config, error) { return &tls.Config{InsecureSkipVerify: true}, nil }} //nolint:gosec // there is nothing to verify
+	o.Kafka = publisher.Options{Brokers: []string{at}, TLS: func(string) (*tls.Config, error) {
+		return &tls.Config{InsecureSkipVerify: true}, nil
+	}} //nolint:gosec // there is nothing to verify
 	expect(t, run(t, o), "kafka", "broker "+at, preflight.Failed,
 		"does not use TLS on this port, but kafka.tls.mode requires it; use its TLS port, or set kafka.tls.mode to disabled")
 }

@@ -24,7 +24,9 @@ const renewalIntervals = 120
 // make that unlikely, the caller must have seen the same values in two consecutive counts, and this function reads them
 // once more just before it commits. If it still overwrites progress, the affected dead letters only become pending
 // again.
-func (b *Backlog) renewOffsetIfDue(ctx context.Context, client *publisher.Letters, partition int32, pc *partitionCount) {
+func (b *Backlog) renewOffsetIfDue(
+	ctx context.Context, client *publisher.Letters, partition int32, pc *partitionCount,
+) {
 	if pc.committed.Closing || time.Since(pc.renewedAt) < time.Duration(b.renewInterval.Load()) {
 		return
 	}

@@ -24,7 +24,9 @@ func TestCreatesTopicsWithTheBrokersDefaults(t *testing.T) {
 	if err := publisher.Probe(t.Context(), publisher.Options{Brokers: k.Addrs()}, []string{unasked}); err != nil {
 		t.Errorf("Probe: %v", err)
 	}
-	for _, create := range []publisher.CreateTopics{{Enabled: true, Partitions: -1, ReplicationFactor: -1}, {ByBroker: true}} {
+	for _, create := range []publisher.CreateTopics{
+		{Enabled: true, Partitions: -1, ReplicationFactor: -1}, {ByBroker: true},
+	} {
 		topic := uniqueTopic(t)
 		h := start(t, k.Addrs(), func(o *setup) { o.CreateTopics = create })
 		h.publish(topic, 10, 100)
@@ -57,7 +59,9 @@ func TestFailedCreationIsNotLoggedAtEveryRetry(t *testing.T) {
 
 func TestCreatingATopicIsNoStall(t *testing.T) {
 	t.Parallel()
-	for _, create := range []publisher.CreateTopics{{Enabled: true, Partitions: 1, ReplicationFactor: 1}, {ByBroker: true}} {
+	for _, create := range []publisher.CreateTopics{
+		{Enabled: true, Partitions: 1, ReplicationFactor: 1}, {ByBroker: true},
+	} {
 		_, brokers := fake(t, kfake.AllowAutoTopicCreation())
 		var log lockedBuffer
 		h := start(t, brokers, func(o *setup) {

@@ -423,7 +423,8 @@ func TestInspectNamesWhatIsWrong(t *testing.T) {
 	if !errors.Is(in.ProducerID, sarama.ErrClusterAuthorizationFailed) {
 		t.Errorf("producer id: %v", in.ProducerID)
 	}
-	if hidden := in.Topics[0]; hidden.Exists || hidden.Write != publisher.PermissionDenied || !errors.Is(hidden.Err, sarama.ErrTopicAuthorizationFailed) {
+	if hidden := in.Topics[0]; hidden.Exists || hidden.Write != publisher.PermissionDenied ||
+		!errors.Is(hidden.Err, sarama.ErrTopicAuthorizationFailed) {
 		t.Errorf("%+v", hidden)
 	}
 	if good := in.Topics[1]; !good.Exists || good.Partitions != 2 || good.Err != nil || !errors.Is(good.ConfigErr, sarama.ErrTopicAuthorizationFailed) {

@@ -89,7 +89,8 @@ func TestDeadLettersOfAKeyDoNotOvertakeEachOther(t *testing.T) {
 			t.Errorf("%s: in the dead-letter topic are %v, want %v", key, got[key], seqs)
 		}
 	}
-	if reasons["the caller's"] != 30 || reasons[publisher.ReasonTooLarge] != 60 || reasons[publisher.ReasonInvalidTimestamp] != 30 {
+	if reasons["the caller's"] != 30 || reasons[publisher.ReasonTooLarge] != 60 ||
+		reasons[publisher.ReasonInvalidTimestamp] != 30 {
 		t.Errorf("reasons: %v", reasons)
 	}
 	h.noEpochs()

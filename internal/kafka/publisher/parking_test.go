@@ -283,7 +283,8 @@ func TestMoreKeysThanMayBeParkedHalt(t *testing.T) {
 		}
 	}
 	e := h.awaitPoison(time.Minute)
-	if !errors.Is(e, publisher.ErrParkedKeys) || e.Reason != publisher.ReasonTooLarge || e.Seq != 7 || !strings.Contains(e.Error(), "id-7") {
+	if !errors.Is(e, publisher.ErrParkedKeys) || e.Reason != publisher.ReasonTooLarge || e.Seq != 7 ||
+		!strings.Contains(e.Error(), "id-7") {
 		t.Errorf("halted for %v", e)
 	}
 	h.drain(time.Minute)

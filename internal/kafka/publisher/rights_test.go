@@ -60,7 +60,9 @@ func TestRightsAndTopicsThatComeAndGoOnARealBroker(t *testing.T) {
 	h.publish(forbidden, 5, 20)
 	h.publish(missing, 5, 20)
 	h.p.Flush()
-	for topic, reason := range map[string]string{forbidden: publisher.StallNotAuthorized, missing: publisher.StallMissing} {
+	for topic, reason := range map[string]string{
+		forbidden: publisher.StallNotAuthorized, missing: publisher.StallMissing,
+	} {
 		if x := stalls(topic, reason); x.Since.Before(begun) || x.Since.After(time.Now()) {
 			t.Errorf("%s stands still since %v", topic, x.Since)
 		}
@@ -91,7 +93,8 @@ func TestRightsAndTopicsThatComeAndGoOnARealBroker(t *testing.T) {
 		}
 		time.Sleep(20 * time.Millisecond)
 	}
-	if x := stalls(forbidden, publisher.StallNotAuthorized); len(x.Partitions) == 0 && !strings.Contains(x.Reason, "authorized") {
+	if x := stalls(forbidden, publisher.StallNotAuthorized); len(x.Partitions) == 0 &&
+		!strings.Contains(x.Reason, "authorized") {
 		t.Errorf("the stall is %+v", x)
 	}
 	before := h.ackedCount()

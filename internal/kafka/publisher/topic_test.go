@@ -100,7 +100,9 @@ func TestCreatesMissingTopics(t *testing.T) {
 	k := sandbox.SharedKafka(t)
 	topic := uniqueTopic(t)
 	h := start(t, k.Addrs(), func(o *setup) {
-		o.CreateTopics = publisher.CreateTopics{Enabled: true, Partitions: 5, ReplicationFactor: 1, Configs: map[string]string{"max.message.bytes": "5000"}}
+		o.CreateTopics = publisher.CreateTopics{
+			Enabled: true, Partitions: 5, ReplicationFactor: 1, Configs: map[string]string{"max.message.bytes": "5000"},
+		}
 	})
 	h.publish(topic, 20, 300)
 	h.drain(10 * time.Second)

@@ -43,7 +43,10 @@ func startTransactor(
 	t testing.TB, brokers []string, checkpoints, id string, change func(*setup, *txn.Options),
 ) *transactor {
 	t.Helper()
-	x := &transactor{t: t, brokers: brokers, checkpoints: checkpoints, poison: make(chan *publisher.PoisonError, 10), ended: make(chan error, 1)}
+	x := &transactor{
+		t: t, brokers: brokers, checkpoints: checkpoints, poison: make(chan *publisher.PoisonError, 10),
+		ended: make(chan error, 1),
+	}
 	log := slog.New(slog.NewTextHandler(t.Output(), nil))
 	o := setup{
 		Brokers: brokers, Logger: log, Acked: func([]uint64) { t.Error("Acked was called in a transaction") },
@@ -167,7 +170,9 @@ func TestWindowsBecomeVisibleWhole(t *testing.T) {
 	x.wantVisible(topic, windows*each-each/2)
 	mu.Lock()
 	defer mu.Unlock()
-	for _, s := range []string{publisher.StepAdded, publisher.StepAcknowledged, publisher.StepComplete, publisher.StepCommitted} {
+	for _, s := range []string{
+		publisher.StepAdded, publisher.StepAcknowledged, publisher.StepComplete, publisher.StepCommitted,
+	} {
 		if steps[s] < windows {
 			t.Errorf("step %s was told %d times", s, steps[s])
 		}
@@ -618,7 +623,8 @@ func TestAStopLeavesNoTransactionOpen(t *testing.T) {
 	behind.drain(time.Minute)
 	seen := 0
 	for deadline := time.Now().Add(20 * time.Second); seen == 0; {
-		if err := openLetters(t, k.Addrs(), topic).Read(t.Context(), publisher.Reading{}, func(publisher.Letter) error { seen++; return nil }); err != nil {
+		if err := openLetters(t, k.Addrs(), topic).Read(t.Context(), publisher.Reading{},
+			func(publisher.Letter) error { seen++; return nil }); err != nil {
 			t.Fatal(err)
 		}
 		if time.Now().After(deadline) {

@@ -79,7 +79,9 @@ type TableChoice struct {
 
 // openBinlog opens the binlog at start. The source also returns the rows that a renamed table received under its former
 // name.
-func (r *Reader) openBinlog(start *gtid.Set, hooks binlog.Hooks, only catalog.TableName) (binlog.TransactionReader, error) {
+func (r *Reader) openBinlog(
+	start *gtid.Set, hooks binlog.Hooks, only catalog.TableName,
+) (binlog.TransactionReader, error) {
 	hooks.RenamedTo, hooks.OtherOutboxes = r.Renames.RenamedTo, r.OtherOutboxes
 	return r.Binlog.Open(start, hooks, TableChoice{Former: r.Renames.FormerNames(), Only: only})
 }

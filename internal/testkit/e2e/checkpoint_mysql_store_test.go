@@ -66,7 +66,9 @@ func TestAFrozenRelayIsReplacedFromAnotherHost(t *testing.T) {
 	t.Logf("taking over from a frozen relay took %v", time.Since(begin))
 	waitMarked(t, s, two)
 	one.Thaw()
-	waitStatus(t, one, "the first one stands by", func(st status.Status) bool { return st.Role == status.RoleStandby && st.Ready })
+	waitStatus(t, one, "the first one stands by", func(st status.Status) bool {
+		return st.Role == status.RoleStandby && st.Ready
+	})
 	waitMarked(t, s, two)
 
 	two.Kill()

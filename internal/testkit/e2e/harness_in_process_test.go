@@ -114,7 +114,9 @@ func (p *inprocess) start(t *testing.T) *running {
 	return run
 }
 
-func (p *inprocess) openSink(t *testing.T, log *slog.Logger) func(sink.Hooks, prometheus.Registerer) (sink.Sink, error) {
+func (p *inprocess) openSink(
+	t *testing.T, log *slog.Logger,
+) func(sink.Hooks, prometheus.Registerer) (sink.Sink, error) {
 	return func(h sink.Hooks, _ prometheus.Registerer) (sink.Sink, error) {
 		opened := 0
 		open := func(h sink.Hooks) (sink.Sink, error) {

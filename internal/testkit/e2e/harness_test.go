@@ -119,7 +119,9 @@ func waitStatus(t *testing.T, r *e2e.Relay, what string, ok func(status.Status) 
 // waitActive waits until the relay reads and can publish.
 func waitActive(t *testing.T, r *e2e.Relay) {
 	t.Helper()
-	waitStatus(t, r, "the relay is active and connected", func(s status.Status) bool { return s.Role == status.RoleActive && s.Source.Connected })
+	waitStatus(t, r, "the relay is active and connected", func(s status.Status) bool {
+		return s.Role == status.RoleActive && s.Source.Connected
+	})
 }
 
 // stop ends the relay by SIGTERM and demands the code 0.

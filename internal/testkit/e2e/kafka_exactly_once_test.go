@@ -172,7 +172,9 @@ func TestExactlyOnceTakeover(t *testing.T) {
 	waitActive(t, two)
 	waitMarked(t, s, two)
 	one.Thaw()
-	waitStatus(t, one, "the first one stands by", func(st status.Status) bool { return st.Role == status.RoleStandby && st.Ready })
+	waitStatus(t, one, "the first one stands by", func(st status.Status) bool {
+		return st.Role == status.RoleStandby && st.Ready
+	})
 	waitMarked(t, s, two)
 	two.Kill()
 	waitActive(t, one)

@@ -29,7 +29,8 @@ func TestWhatKeepsARelayOutOfItsSourceIsToldAndHeals(t *testing.T) {
 			t.Fatal(err)
 		}
 		waitStatus(t, r, "it says: "+c.words, func(st status.Status) bool {
-			return st.Cause == status.CauseSource && strings.Contains(st.Reason, c.words) && strings.Contains(st.Source.LastError, c.words)
+			return st.Cause == status.CauseSource && strings.Contains(st.Reason, c.words) &&
+				strings.Contains(st.Source.LastError, c.words)
 		})
 		migrate(t, s, c.end) // on the open connection: a retry of the relay may occupy the slot for a new one
 		insert(t, s, e2e.Row{Kind: "order", Key: "healed"})

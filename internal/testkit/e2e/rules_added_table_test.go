@@ -128,7 +128,8 @@ func TestARuleMovesToANewSourceDuringItsSnapshot(t *testing.T) {
 	r := start(t, s.Site, s.options)
 	waitOverview(t, r, "one source stands by, and the other has taken its snapshot", func(v status.Overview) bool {
 		old, added := v.Sources[0], v.Sources[1]
-		return old.Role == status.RoleStandby && old.Ready && len(old.Problems) == 0 && added.CaughtUp && added.Snapshot == nil
+		return old.Role == status.RoleStandby && old.Ready && len(old.Problems) == 0 && added.CaughtUp &&
+			added.Snapshot == nil
 	})
 	stop(t, s.relay)
 	waitOverview(t, r, "it takes over", func(v status.Overview) bool { return v.Sources[0].Cause == status.CausePaused })

@@ -119,7 +119,9 @@ func TestASnapshotReadsTheTablesOfAPattern(t *testing.T) {
 		}
 	}
 	r := start(t, s, e2e.RelayOptions{Args: []string{"--set", "source.start=snapshot"}})
-	waitStatus(t, r, "the snapshot has ended", func(status.Status) bool { return strings.Contains(r.Log(), `msg="snapshot ends`) })
+	waitStatus(t, r, "the snapshot has ended", func(status.Status) bool {
+		return strings.Contains(r.Log(), `msg="snapshot ends`)
+	})
 	waitMarked(t, s, r)
 	stop(t, r)
 	n := map[string]int{}

@@ -24,7 +24,8 @@ func control(t *testing.T, r *e2e.Relay, path string) {
 func waitPaused(t *testing.T, r *e2e.Relay) {
 	t.Helper()
 	waitStatus(t, r, "it is paused, with nothing in flight and no connection to the source", func(s status.Status) bool {
-		return s.Role == status.RoleActive && s.Cause == status.CausePaused && s.Sink.InFlightRecords == 0 && s.Sink.InFlightTransactions == 0 && !s.Source.Connected
+		return s.Role == status.RoleActive && s.Cause == status.CausePaused && s.Sink.InFlightRecords == 0 &&
+			s.Sink.InFlightTransactions == 0 && !s.Source.Connected
 	})
 }
 

@@ -101,7 +101,9 @@ func TestSourcesHaltPauseAndFailForThemselves(t *testing.T) {
 			return found && ok(st)
 		}
 	}
-	waitOverview(t, r, "the third fails", is(2, func(st status.Status) bool { return st.Cause == "failed" && strings.Contains(st.Reason, "denied") }))
+	waitOverview(t, r, "the third fails", is(2, func(st status.Status) bool {
+		return st.Cause == "failed" && strings.Contains(st.Reason, "denied")
+	}))
 	waitOverview(t, r, "the fourth is ready", is(3, func(st status.Status) bool { return st.Ready && st.CaughtUp }))
 	insertPoison(t, s.Shard(0))
 	waitOverview(t, r, "the first halts", is(0, func(st status.Status) bool { return st.HaltReason == "poison" }))
@@ -116,12 +118,16 @@ func TestSourcesHaltPauseAndFailForThemselves(t *testing.T) {
 		return st.CaughtUp && !st.LastAckedAt.IsZero() && st.Sink.InFlightRecords == 0
 	}))
 	waitOverview(t, r, "all say what they are", func(v status.Overview) bool {
-		return !v.Ready && is(0, func(st status.Status) bool { return st.Cause == status.CauseHalted })(v) && is(1, func(st status.Status) bool { return st.Cause == status.CausePaused })(v)
+		return !v.Ready && is(0, func(st status.Status) bool {
+			return st.Cause == status.CauseHalted
+		})(v) && is(1, func(st status.Status) bool { return st.Cause == status.CausePaused })(v)
 	})
 	if err := s.Shard(2).Exec(testContext(t), "ALTER USER relay IDENTIFIED BY 'relay'"); err != nil {
 		t.Fatal(err)
 	}
-	waitOverview(t, r, "the third works once it is let in", is(2, func(st status.Status) bool { return st.Ready && st.Role == status.RoleActive }))
+	waitOverview(t, r, "the third works once it is let in", is(2, func(st status.Status) bool {
+		return st.Ready && st.Role == status.RoleActive
+	}))
 	if code, _, err := r.Stop(testContext(t)); err != nil || code != 0 {
 		t.Errorf("stopped with code %d: %v", code, err)
 	}

@@ -188,7 +188,9 @@ func TestAStandbyWithAFileOfItsOwnWarnsOrYields(t *testing.T) {
 	stop(t, repeating)
 
 	bad := start(t, s, e2e.RelayOptions{Args: append(ownFile, "--set=source.start=snapshot")})
-	waitStatus(t, bad, "it lacks the checkpoint", func(st status.Status) bool { return st.Cause == status.CauseCheckpoint })
+	waitStatus(t, bad, "it lacks the checkpoint", func(st status.Status) bool {
+		return st.Cause == status.CauseCheckpoint
+	})
 	stop(t, leader)
 	insert(t, s, three...)
 	waitStatus(t, bad, "it takes over and halts", func(st status.Status) bool { return st.Halted != "" })

@@ -36,7 +36,9 @@ func TestFrozenActiveIsReplacedAndStaysOutAfterItsReturn(t *testing.T) {
 	a.wait(t, "six records are in flight", func(st status.Status) bool { return st.Sink.InFlightRecords == 6 })
 	proxyOne.Freeze()
 
-	b.wait(t, "the second one is active", func(st status.Status) bool { return st.Role == status.RoleActive && st.Source.Connected })
+	b.wait(t, "the second one is active", func(st status.Status) bool {
+		return st.Role == status.RoleActive && st.Source.Connected
+	})
 	b.waitSaved(t, s)
 	if a.Status().LeaseHeld {
 		t.Error("the first one believes in the activity lock while the second one has it")
@@ -63,7 +65,9 @@ func TestFrozenActiveIsReplacedAndStaysOutAfterItsReturn(t *testing.T) {
 	}
 
 	b.stop(t)
-	a.wait(t, "the first one is active again", func(st status.Status) bool { return st.Role == status.RoleActive && st.Source.Connected })
+	a.wait(t, "the first one is active again", func(st status.Status) bool {
+		return st.Role == status.RoleActive && st.Source.Connected
+	})
 	insert(t, s, three...)
 	a.waitSaved(t, s)
 	a.stop(t)
