@@ -60,8 +60,8 @@ on_halt: exit, --until-caught-up or --dry-run. Otherwise it waits for you to res
   outbox-relay run --dry-run --until-caught-up`,
 		Args: a.tableArgs,
 		RunE: func(*cobra.Command, []string) error {
-			if opts.Sink != setup.SinkKafka && opts.Sink != setup.SinkStdout {
-				return usageError{fmt.Errorf("--sink is kafka or stdout, not %q", opts.Sink)}
+			if !slices.Contains(setup.Sinks, opts.Sink) {
+				return usageError{fmt.Errorf("--sink is %s, not %q", setup.SinkNames(), opts.Sink)}
 			}
 			if timeout > 0 && !opts.UntilCaughtUp {
 				return usageError{errors.New("--timeout needs --until-caught-up")}

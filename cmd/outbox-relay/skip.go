@@ -78,8 +78,8 @@ Exit codes: 0 the skip is stored, 1 refused or not stored yet, 64 usage, 78 conf
 }
 
 func (a *cli) skip(position string, f skipFlags) error {
-	if sink := setup.Sink(f.sink); sink != setup.SinkKafka && sink != setup.SinkStdout {
-		return usageError{fmt.Errorf("--sink must be kafka or stdout, not %q", f.sink)}
+	if !slices.Contains(setup.Sinks, setup.Sink(f.sink)) {
+		return usageError{fmt.Errorf("--sink must be %s, not %q", setup.SinkNames(), f.sink)}
 	}
 	cfg, candidates, err := a.loadSources(f.source)
 	if err != nil {

@@ -384,7 +384,7 @@ func TestSeveralRelaysAreAList(t *testing.T) {
 	response, body := ask(t, http.MethodGet, url+"/readyz")
 	const wantBody = "orders-a active\norders-b not ready: topic <orders> does not exist\n"
 	if response.StatusCode != http.StatusServiceUnavailable || body != wantBody {
-		t.Errorf("got %d %q, want 503 %q", response.StatusCode, body, want)
+		t.Errorf("got %d %q, want 503 %q", response.StatusCode, body, wantBody)
 	}
 	_, body = ask(t, http.MethodGet, url+"/status")
 	var v status.Overview

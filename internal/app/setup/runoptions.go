@@ -15,6 +15,7 @@ import (
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/checks"
 	"outbox-relay/internal/readback/audit"
+	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/tracing"
 )
 
@@ -26,6 +27,12 @@ const (
 	SinkKafka  Sink = "kafka"
 	SinkStdout Sink = "stdout"
 )
+
+// Sinks lists the values of --sink.
+var Sinks = []Sink{SinkKafka, SinkStdout}
+
+// SinkNames returns Sinks as a phrase for messages.
+func SinkNames() string { return quote.Join(Sinks, " or ", func(s Sink) string { return string(s) }) }
 
 // RunOptions are the settings of a run that come from the command line.
 type RunOptions struct {

@@ -37,7 +37,7 @@ var floors = [][]string{
 	},
 	2: {
 		"binlog/*", "internal/mysql/ddl", "internal/mysql/jsonpath", "internal/table/rowid", "router", "router/*",
-		"config", "config/*", "checkpoint", "internal/poison", "internal/sink", "internal/sink/stdout",
+		"config", "config/*", "checkpoint", "internal/poison", "internal/sink", "internal/sink/*",
 	},
 	1: {
 		"internal/support/*", "internal/problem", "internal/problem/*", "internal/mysql/sqlname",
