@@ -51,8 +51,8 @@ type pendingCommit struct {
 	checkpoint *checkpoint.Checkpoint
 }
 
-func newCommitter(sink sink.Transactional, s *saver, p *progress, points Points) *committer {
-	return &committer{sink: sink, saver: s, progress: p, points: points, commitSlot: make(chan struct{}, 1)}
+func newCommitter(out sink.Transactional, s *saver, p *progress, points Points) *committer {
+	return &committer{sink: out, saver: s, progress: p, points: points, commitSlot: make(chan struct{}, 1)}
 }
 
 // hasCommitted reports whether any transaction was committed. c may be nil.

@@ -219,7 +219,7 @@ func (l *loader) claim(ctx context.Context, term uint64) (*session, error) {
 	if err := r.opts.Target.Gaps.Inherit(ctx, c, inherited); err != nil {
 		return nil, err
 	}
-	permit := l.planPermit(c)
+	granted := l.planPermit(c)
 
 	l.token = nextToken(c)
 	s, err := newSession(r, l.store, c, term)
@@ -234,7 +234,7 @@ func (l *loader) claim(ctx context.Context, term uint64) (*session, error) {
 	}
 	r.history.losses.setLoaded(c.Losses)
 	r.history.openCodes.add(c.OpenCodes...)
-	s.knownPoison, s.gap, s.permit = l.knownPoison, l.gap, permit
+	s.knownPoison, s.gap, s.permit = l.knownPoison, l.gap, granted
 	s.established = l.isEstablished()
 	if skip != nil {
 		s.readBeforeHalt = skip.readBeforeHalt

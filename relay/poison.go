@@ -12,12 +12,8 @@ import (
 
 // poisonHandler decides what happens to a row that can never be published: the relay halts, discards the row, or
 // publishes a dead letter instead. The poison policy of the row's rule decides, unless the operator has skipped the row
-// or its topic.
-//
-// The pump, the sink and the release of held rows all call poisonHandler.apply, so a row is treated the same wherever
-// it was rejected.
-
-// poisonHandler applies the poison policies and the operator's skips. It is safe for concurrent use and does not block.
+// or its topic. The pump, the sink and the release of held rows all call apply, so a row is treated the same wherever
+// it was rejected. A poisonHandler is safe for concurrent use and does not block.
 //
 // The session sets the callbacks, each of which informs another component. Only onReproducibleFailure may be nil.
 // onFailed and onSkipped do nothing if their component is not running.
@@ -46,8 +42,8 @@ type poisonHandler struct {
 
 // policy returns the policy for a poison row. That is the policy of the given rule, unless the operator has skipped the
 // row or its topic. byOperator is true in that case.
-func (h *poisonHandler) policy(bad *poison.Poison, rule int32) (policy poison.Policy, byOperator bool) {
-	policy = h.opts.Poison.Of(int(rule))
+func (h *poisonHandler) policy(bad *poison.Poison, rule int32) (_ poison.Policy, byOperator bool) {
+	policy := h.opts.Poison.Of(int(rule))
 
 	// The skip of a topic is not in h.skips. It arrives in the row's error, and is treated like a skip of this row.
 	skip := h.skips.find(bad.Position, bad.Table, bad.ID)
@@ -133,24 +129,24 @@ func (h *poisonHandler) apply(bad *poison.Poison, rec *router.Record) (instead *
 
 // takeCorrected reports whether fix publishes this row from its table, in which case no warning is needed. It removes
 // the row from correctedPositions.
-func (h *poisonHandler) takeCorrected(poison *poison.Poison) (found bool) {
+func (h *poisonHandler) takeCorrected(bad *poison.Poison) (found bool) {
 	if h.correctedPositions != nil {
-		_, found = h.correctedPositions.LoadAndDelete(poison.Position)
+		_, found = h.correctedPositions.LoadAndDelete(bad.Position)
 	}
 	return found
 }
 
 // reportFailure reports a failed row to onReproducibleFailure if possible, and otherwise to onFailed.
-func (h *poisonHandler) reportFailure(poison *poison.Poison) {
+func (h *poisonHandler) reportFailure(bad *poison.Poison) {
 	failed := h.onFailed
 	// Routing the row again would not reveal a rejection by Kafka or by the schema, so the marker must remember those.
-	if h.onReproducibleFailure != nil && poison.IsReproducible() {
+	if h.onReproducibleFailure != nil && bad.IsReproducible() {
 		failed = h.onReproducibleFailure
 	}
-	failed(poison.Position, poison.Reason, poison.Reason+poison.DetailText())
+	failed(bad.Position, bad.Reason, bad.Reason+bad.DetailText())
 }
 
-func (h *poisonHandler) warnValueLost(poison *poison.Poison) {
+func (h *poisonHandler) warnValueLost(bad *poison.Poison) {
 	h.opts.Logger.Warn("the dead letter does not keep the row's value; recover it from MySQL",
-		"reason", poison.Reason, "position", poison.Position, "table", poison.Table, "id", poison.IDText())
+		"reason", bad.Reason, "position", bad.Position, "table", bad.Table, "id", bad.IDText())
 }

@@ -13,14 +13,14 @@ import (
 
 // recordDroppedRow adds a discarded row to the next checkpoint. The row is identified by its id, or by its primary key
 // if the table has no id column. If neither is known, the row is only counted.
-func (s *saver) recordDroppedRow(poison *poison.Poison) {
-	found := rowlist.Entry{Table: poison.Table, Reason: rowlist.Reason(poison.Reason), Rows: 1}
+func (s *saver) recordDroppedRow(bad *poison.Poison) {
+	found := rowlist.Entry{Table: bad.Table, Reason: rowlist.Reason(bad.Reason), Rows: 1}
 	// loss.ID encodes a value in the format of --ids. rowName already has that format, with the names of all key columns
 	// in one string, which loss.SplitID turns into a list.
-	if poison.ID != "" {
-		found.ID = loss.ID(poison.IDText())
-	} else if poison.RowName.Key != "" {
-		found.Key, found.ID = loss.SplitID(poison.RowName.Key), poison.RowName.ID
+	if bad.ID != "" {
+		found.ID = loss.ID(bad.IDText())
+	} else if bad.RowName.Key != "" {
+		found.Key, found.ID = loss.SplitID(bad.RowName.Key), bad.RowName.ID
 	}
 
 	s.problems.RecordSkipped(found)

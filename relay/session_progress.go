@@ -108,9 +108,9 @@ func (p *progress) wakeIfAdvanced(a checkpoint.Advance) {
 }
 
 // waitRoom blocks while limit transactions are in flight. A stalled topic would otherwise grow the tracker unbounded.
-func (p *progress) waitRoom(ctx context.Context, limit int, sink sink.Sink) error {
+func (p *progress) waitRoom(ctx context.Context, limit int, out sink.Sink) error {
 	for p.tracker.InFlight() >= limit {
-		sink.Flush() // no record follows for now, so the sink should not wait to fill its batches
+		out.Flush() // no record follows for now, so the sink should not wait to fill its batches
 		select {
 		case <-p.room:
 		case <-ctx.Done():

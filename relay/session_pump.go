@@ -76,16 +76,16 @@ type origin struct {
 // errCaughtUp ends the pump under UntilCaughtUp.
 var errCaughtUp = errors.New("caught up")
 
-func newPump(s *session, sink sink.Sink) *pump {
+func newPump(s *session, out sink.Sink) *pump {
 	return &pump{
 		opts: s.opts, log: s.log, metrics: s.metrics, pause: s.pause, activity: &s.activities.pump,
-		sink: sink, committer: s.committer, tracker: s.tracker, progress: s.progress, held: s.stalls.held, poison: s.poison,
+		sink: out, committer: s.committer, tracker: s.tracker, progress: s.progress, held: s.stalls.held, poison: s.poison,
 
 		decider: newRowDecider(s),
 		tables: boundTables{
 			rules: s.saver.rules, ruleWarnings: &s.ruleWarnings, bindings: map[*event.Table]*router.Binding{},
 		},
-		retry: sourceRetry{opts: s.opts, log: s.log, halts: s.halts, flush: sink.Flush, established: s.established},
+		retry: sourceRetry{opts: s.opts, log: s.log, halts: s.halts, flush: out.Flush, established: s.established},
 	}
 }
 

@@ -103,9 +103,9 @@ func (s *stalls) notePoisonHalt(p *poison.Poison) {
 
 // drain waits until Kafka has acknowledged all records, including the held records. Unless waitForStalled is set, it
 // returns an error instead of waiting for isolated topics.
-func (s *stalls) drain(ctx context.Context, sink sink.Sink, waitForStalled bool) error {
+func (s *stalls) drain(ctx context.Context, out sink.Sink, waitForStalled bool) error {
 	if s.holding == nil {
-		return sink.Drain(ctx)
+		return out.Drain(ctx)
 	}
 	return s.holding.DrainAll(ctx, waitForStalled)
 }

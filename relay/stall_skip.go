@@ -33,13 +33,13 @@ import (
 // failed.
 
 // SkipTopic discards the rows that are waiting for a stalled topic. If deadLetter is set, it sends them to their
-// dead-letter topic instead. Later rows for the topic are not affected, and wait again. permit, which may be nil, lists
-// the rows that fix has repaired. The result is a message for the operator.
+// dead-letter topic instead. Later rows for the topic are not affected, and wait again. granted, which may be nil,
+// lists the rows that fix has repaired. The result is a message for the operator.
 //
 // SkipTopic blocks until the skip is stored in the checkpoint or, in poll mode, until the rows are marked as failed. It
 // is safe for concurrent use.
 func (r *Relay) SkipTopic(
-	ctx context.Context, topic string, deadLetter bool, permit *permit.Permit,
+	ctx context.Context, topic string, deadLetter bool, granted *permit.Permit,
 ) (string, error) {
 	s := r.currentSession()
 	if s == nil {
@@ -66,7 +66,7 @@ func (r *Relay) SkipTopic(
 		}
 	}
 
-	req := &topicSkipRequest{done: make(chan struct{}), permit: permit}
+	req := &topicSkipRequest{done: make(chan struct{}), permit: granted}
 	req.Topic, req.DeadLetter, req.Rules = topic, deadLetter, r.opts.rulesFingerprint()
 	if !s.stalls.skipRequest.CompareAndSwap(nil, req) {
 		return "", errors.New("nothing was skipped: another skip is being stored, or the relay is stopping; try again")

@@ -139,7 +139,7 @@ func extendSkipToUnread(skip *checkpoint.TopicSkip, b checkpoint.Begun) {
 // extendSkipToRecord makes a skip cover the row of an unacknowledged record, if that row was routed to the skip's
 // topic. The record may be the row's dead letter. A dead letter's own partition is in another topic, so its row counts
 // under unknownPartition.
-func extendSkipToRecord(skip *checkpoint.TopicSkip, sink sink.Isolator, rec *router.Record) {
+func extendSkipToRecord(skip *checkpoint.TopicSkip, isolator sink.Isolator, rec *router.Record) {
 	if info, ok := poison.ReadDeadLetter(rec); ok && info.Topic == skip.Topic {
 		extendSkipFrom(skip, unknownPartition, info.Position)
 	}
@@ -149,7 +149,7 @@ func extendSkipToRecord(skip *checkpoint.TopicSkip, sink sink.Isolator, rec *rou
 		if position == nil { // the position is then in the record's last header
 			position = rec.Headers[len(rec.Headers)-1].Value
 		}
-		extendSkipFrom(skip, hold.QueueIndex(sink, rec, skip.Partitions), string(position))
+		extendSkipFrom(skip, hold.QueueIndex(isolator, rec, skip.Partitions), string(position))
 	}
 }
 
@@ -212,8 +212,8 @@ func (s *stalls) newFailureClassifier(
 		// ignore the row, with a nil error, or that the row does not fit the binding. The function reuses rec and binding, so
 		// it is not safe for concurrent use.
 		outcome, err := routes.Route(binding, row.Cells, metaOf(row, tx.GTIDText, tx.CommitMicros), row.Number, &rec)
-		if poison, ok := errors.AsType[*router.Poison](err); ok {
-			return string(poison.Reason), nil
+		if bad, ok := errors.AsType[*router.Poison](err); ok {
+			return string(bad.Reason), nil
 		} else if outcome != router.Routed {
 			return "", err
 		}

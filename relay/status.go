@@ -91,12 +91,12 @@ func (r *Relay) Status() status.Status {
 }
 
 // describe fills in the fields that only an active instance has.
-func (s *session) describe(st *status.Status, src binlog.Status, sink sink.Stats, found *problemCollector) {
+func (s *session) describe(st *status.Status, src binlog.Status, stats sink.Stats, found *problemCollector) {
 	caughtUp := s.progress.atEnd(3 * s.opts.Heartbeat) // first, so that p has everything that was read by then
 	p := s.tracker.Position()
 	st.Role = status.RoleActive
 
-	found.add(slices.Concat(src.Warnings, sink.Warnings, s.ruleWarnings.problems())...)
+	found.add(slices.Concat(src.Warnings, stats.Warnings, s.ruleWarnings.problems())...)
 
 	st.Source = status.Source{
 		Connected: src.Connected, Searching: src.Searching, Address: src.Address, Since: src.Since,
@@ -106,18 +106,18 @@ func (s *session) describe(st *status.Status, src binlog.Status, sink sink.Stats
 		st.Source.ServerUUID = src.ServerUUID.String()
 	}
 	st.Sink = status.Sink{
-		InFlightRecords: sink.Records, InFlightBytes: sink.Bytes, InFlightTransactions: p.InFlight,
-		OldestSeconds: sink.OldestAge.Seconds(), ParkedKeys: sink.ParkedKeys,
-		Connected: sink.Connected, Stalled: problem.Lines(sink.Stalled),
+		InFlightRecords: stats.Records, InFlightBytes: stats.Bytes, InFlightTransactions: p.InFlight,
+		OldestSeconds: stats.OldestAge.Seconds(), ParkedKeys: stats.ParkedKeys,
+		Connected: stats.Connected, Stalled: problem.Lines(stats.Stalled),
 	}
-	if sink.LastError != nil {
-		st.Sink.LastError = sink.LastError.Error()
+	if stats.LastError != nil {
+		st.Sink.LastError = stats.LastError.Error()
 	}
 
 	// following means that the relay receives new transactions as they are committed.
 	following := src.Connected && src.Stale == nil && st.Halt == nil
 	st.CaughtUp = following && caughtUp && src.ReplicaDelay <= 3*s.opts.Heartbeat
-	blocked := following && !caughtUp && s.stalls.bufferFull(sink.OldestAge)
+	blocked := following && !caughtUp && s.stalls.bufferFull(stats.OldestAge)
 	if blocked {
 		found.add(readingStopped(s.stalls.exactlyOnce))
 	}

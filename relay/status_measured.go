@@ -35,9 +35,9 @@ func (m measurements) note(state problem.Measurement, codes ...problem.Code) {
 }
 
 // describeMeasurements records the state of the checks that belong to the session.
-func (s *session) describeMeasurements(st *status.Status, sink sink.Stats, m measurements) {
+func (s *session) describeMeasurements(st *status.Status, stats sink.Stats, m measurements) {
 	// While other topics are stalled, the oldest record is one of theirs.
-	acknowledged := sink.OldestAge < promptAck || len(sink.Stalled) > 0
+	acknowledged := stats.OldestAge < promptAck || len(stats.Stalled) > 0
 	m.note(problem.MeasuredIf(acknowledged), problem.TopicStalled, problem.KafkaUnavailable)
 	m.note(problem.MeasuredIf(s.progress.tableWaitingSince.Load() == 0), problem.TableFailing)
 	m.note(problem.MeasuredIf(s.headroom.isKnown()), problem.PurgeNear)

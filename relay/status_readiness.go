@@ -183,53 +183,53 @@ func sourceBlockers(patience time.Duration, e observations, leaseLost bool) []bl
 	return nil
 }
 
-func sinkBlockers(patience time.Duration, st *status.Status, sink sink.Stats) (found []blocker) {
-	if p, down := kafkaOutage(patience, st, sink); down {
+func sinkBlockers(patience time.Duration, st *status.Status, stats sink.Stats) (found []blocker) {
+	if p, down := kafkaOutage(patience, st, stats); down {
 		found = append(found, blocking(status.CauseKafka, p))
 	}
-	for _, p := range sink.Stalled {
+	for _, p := range stats.Stalled {
 		if p.Follows == nil {
 			p = p.Following([]problem.Code{problem.KafkaUnavailable}, problem.Implied)
 		}
 		found = append(found, blocking(status.CauseTopic, p))
 	}
-	if sink.Records > 0 && sink.OldestAge > stuckAfter && time.Since(st.LastAckedAt) > stuckAfter {
-		stuck := problemOrText(problem.PublishingStuck, sink.LastError, "")
+	if stats.Records > 0 && stats.OldestAge > stuckAfter && time.Since(st.LastAckedAt) > stuckAfter {
+		stuck := problemOrText(problem.PublishingStuck, stats.LastError, "")
 		if stuck.What != "" {
 			stuck = stuck.After(": ")
 		}
 		stuck = stuck.After(fmt.Sprintf("%s in flight without progress for %s",
-			quote.Count(sink.Records, "record"), quote.Span(sink.OldestAge)))
+			quote.Count(stats.Records, "record"), quote.Span(stats.OldestAge)))
 		found = append(found, blocking(status.CauseStuck, stuck.Following(problem.Stops, problem.Implied)))
 	}
 	return found
 }
 
 // kafkaOutage returns false while the brokers respond.
-func kafkaOutage(patience time.Duration, st *status.Status, sink sink.Stats) (p problem.Problem, down bool) {
+func kafkaOutage(patience time.Duration, st *status.Status, stats sink.Stats) (p problem.Problem, down bool) {
 	lastError := func(otherwise string) problem.Problem {
-		p := problemOrText(problem.KafkaUnavailable, sink.LastError, otherwise)
+		p := problemOrText(problem.KafkaUnavailable, stats.LastError, otherwise)
 		if len(p.Steps) == 0 {
 			p.Steps = problem.Steps{problem.TraitsOf(p.Code).DefaultStep} // Status.Reason has it too
 		}
-		p.Since = sink.LastAnswer.UTC()
+		p.Since = stats.LastAnswer.UTC()
 		return p
 	}
 	// No leader is connected for a missing topic either, but then the brokers still respond.
-	explainedByStall := len(sink.Stalled) > 0 && time.Since(sink.LastAnswer) <= patience
-	unconnected := sink.Connected != nil && len(sink.Connected) == 0 && !explainedByStall
+	explainedByStall := len(stats.Stalled) > 0 && time.Since(stats.LastAnswer) <= patience
+	unconnected := stats.Connected != nil && len(stats.Connected) == 0 && !explainedByStall
 	switch {
-	case unconnected && sink.Records > 0 && sink.OldestAge > patience:
-		return lastError("no broker is connected").After(kafkaHeading(sink.LastError)), true
-	case overdue(sink.LastAnswer, patience):
+	case unconnected && stats.Records > 0 && stats.OldestAge > patience:
+		return lastError("no broker is connected").After(kafkaHeading(stats.LastError)), true
+	case overdue(stats.LastAnswer, patience):
 		return lastError("requests time out").
-			After("Kafka has not responded since " + quote.UTC(sink.LastAnswer) + ": "), true
-	case sink.Unreachable != nil:
-		p = problem.From(problem.KafkaUnavailable, sink.Unreachable).After("Kafka cannot be used: ")
+			After("Kafka has not responded since " + quote.UTC(stats.LastAnswer) + ": "), true
+	case stats.Unreachable != nil:
+		p = problem.From(problem.KafkaUnavailable, stats.Unreachable).After("Kafka cannot be used: ")
 		p.Latent = !overdue(st.StartedAt, patience)
 		return p, true
-	case sink.Silent:
-		p = lastError("").After(kafkaHeading(sink.LastError))
+	case stats.Silent:
+		p = lastError("").After(kafkaHeading(stats.LastError))
 		p.Latent = true
 		return p, true
 	}
@@ -305,9 +305,9 @@ func (s *session) blockers(st *status.Status, in input, e observations) []blocke
 
 // awaitsBrokers reports whether the relay has just started, and no broker has responded yet. A relay with a wrong
 // password must not look ready until that counts as an outage.
-func awaitsBrokers(patience time.Duration, st *status.Status, sink sink.Stats) bool {
-	unconnected := sink.Connected != nil && len(sink.Connected) == 0
-	return unconnected && sink.LastAnswer.IsZero() && !overdue(st.StartedAt, patience)
+func awaitsBrokers(patience time.Duration, st *status.Status, stats sink.Stats) bool {
+	unconnected := stats.Connected != nil && len(stats.Connected) == 0
+	return unconnected && stats.LastAnswer.IsZero() && !overdue(st.StartedAt, patience)
 }
 
 // awaitsFirstRow reports whether the session has just connected, and has neither published a row nor found that there
@@ -318,6 +318,6 @@ func (s *session) awaitsFirstRow(st *status.Status, src binlog.Status) bool {
 
 // waitsForQuota reports whether a quota explains a late checkpoint. Under exactly-once, a save waits for the records
 // before it.
-func waitsForQuota(st *status.Status, sink sink.Stats) bool {
-	return sink.Throttled && st.Checkpoint.Error == "" && st.LeaseErr == ""
+func waitsForQuota(st *status.Status, stats sink.Stats) bool {
+	return stats.Throttled && st.Checkpoint.Error == "" && st.LeaseErr == ""
 }

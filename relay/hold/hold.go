@@ -179,11 +179,11 @@ func (h *Holder) Holds(rec *router.Record) bool {
 }
 
 // QueueIndex returns the index of a record's queue, in a topic with partitionCount partitions.
-func QueueIndex(sink sink.Isolator, rec *router.Record, partitionCount int32) int32 {
+func QueueIndex(isolator sink.Isolator, rec *router.Record, partitionCount int32) int32 {
 	if partitionCount <= 1 {
 		return 0
 	}
-	if partition := sink.PartitionOf(rec, partitionCount); partition >= 0 {
+	if partition := isolator.PartitionOf(rec, partitionCount); partition >= 0 {
 		return partition % partitionCount
 	}
 	return partitionCount // the last queue, for records without a key

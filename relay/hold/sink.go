@@ -73,7 +73,7 @@ const (
 	releaseBatchSize = 64
 )
 
-// noPoison is the poison argument for a record that nothing has rejected.
+// noPoison is the argument bad for a record that nothing has rejected.
 var noPoison *poison.Poison
 
 var (
@@ -143,21 +143,21 @@ func (h *Sink) Publish(ctx context.Context, rec *router.Record, seq uint64) erro
 }
 
 // Refuse implements sink.Sink. rec cannot be published, but is queued nevertheless, so that the poison policy applies
-// to it after the earlier records of its key. If there are none, the real sink returns poison as the error.
-func (h *Sink) Refuse(ctx context.Context, rec *router.Record, seq uint64, poison *poison.Poison) error {
-	return h.submit(ctx, rec, seq, poison)
+// to it after the earlier records of its key. If there are none, the real sink returns bad as the error.
+func (h *Sink) Refuse(ctx context.Context, rec *router.Record, seq uint64, bad *poison.Poison) error {
+	return h.submit(ctx, rec, seq, bad)
 }
 
-// submit blocks until rec is in the spool or in the real sink, or until ctx ends. poison is noPoison for a valid
+// submit blocks until rec is in the spool or in the real sink, or until ctx ends. bad is noPoison for a valid
 // record.
-func (h *Sink) submit(ctx context.Context, rec *router.Record, seq uint64, poison *poison.Poison) error {
+func (h *Sink) submit(ctx context.Context, rec *router.Record, seq uint64, bad *poison.Poison) error {
 	// Nearly every record is accepted by this first attempt, which does not block and so needs no timer.
-	err := h.holdOrEnqueue(h.canceledCtx, rec, seq, poison)
+	err := h.holdOrEnqueue(h.canceledCtx, rec, seq, bad)
 	for errors.Is(err, errNoRoom) && ctx.Err() == nil {
 		// The sink may be full of records whose topic has just stalled. runReleaser needs mu to move those records to the
 		// spool, so each attempt blocks only briefly and then unlocks mu.
 		attempt, cancel := context.WithTimeout(ctx, stallCheckInterval)
-		err = h.holdOrEnqueue(attempt, rec, seq, poison)
+		err = h.holdOrEnqueue(attempt, rec, seq, bad)
 		// A full spool fails at once, so wait here to avoid a busy loop.
 		if h.SpoolErr() != nil {
 			h.Flush()
@@ -174,18 +174,18 @@ func (h *Sink) submit(ctx context.Context, rec *router.Record, seq uint64, poiso
 
 // holdOrEnqueue puts a record in the spool if the record must wait, and otherwise passes it to the real sink. It
 // returns errNoRoom if the spool is full, or if the real sink stays full until ctx ends.
-func (h *Sink) holdOrEnqueue(ctx context.Context, rec *router.Record, seq uint64, poison *poison.Poison) error {
+func (h *Sink) holdOrEnqueue(ctx context.Context, rec *router.Record, seq uint64, bad *poison.Poison) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 
 	// A record must wait if its partition is stalled or already has a queue (Holds). It must also wait if it has yet to be
 	// encoded with its schema, which a remaining Subject shows. A poison record is not encoded.
-	needsSchema := rec.Subject != "" && poison == nil && h.opts.Encoder != nil
+	needsSchema := rec.Subject != "" && bad == nil && h.opts.Encoder != nil
 	if h.holder.Holds(rec) || needsSchema {
-		return h.holdLocked(rec, seq, poison)
+		return h.holdLocked(rec, seq, bad)
 	}
 
-	err := h.enqueueLocked(ctx, rec, seq, poison)
+	err := h.enqueueLocked(ctx, rec, seq, bad)
 	if errors.Is(err, errNoRoom) {
 		h.setLastEnqueue(resultSinkFull)
 	} else {
@@ -195,10 +195,10 @@ func (h *Sink) holdOrEnqueue(ctx context.Context, rec *router.Record, seq uint64
 }
 
 // holdLocked puts a record in the spool, or returns errNoRoom.
-func (h *Sink) holdLocked(rec *router.Record, seq uint64, poison *poison.Poison) error {
+func (h *Sink) holdLocked(rec *router.Record, seq uint64, bad *poison.Poison) error {
 	r := Record{Record: rec, Seq: seq}
-	if poison != nil {
-		r.Refusal = marshalPoison(poison)
+	if bad != nil {
+		r.Refusal = marshalPoison(bad)
 	}
 	if err := h.holder.Hold(r, time.Now()); err != nil {
 		h.setLastEnqueue(&enqueueResult{state: enqueueSpoolFull, cause: err})
@@ -221,9 +221,9 @@ func (h *Sink) setLastEnqueue(now *enqueueResult) {
 }
 
 // enqueueLocked passes a record to the real sink. It returns errNoRoom if the sink stays full until ctx ends.
-func (h *Sink) enqueueLocked(ctx context.Context, rec *router.Record, seq uint64, poison *poison.Poison) (err error) {
-	if poison != nil {
-		err = h.Sink.Refuse(ctx, rec, seq, poison)
+func (h *Sink) enqueueLocked(ctx context.Context, rec *router.Record, seq uint64, bad *poison.Poison) (err error) {
+	if bad != nil {
+		err = h.Sink.Refuse(ctx, rec, seq, bad)
 	} else {
 		err = h.Sink.Publish(ctx, rec, seq)
 	}

@@ -33,14 +33,14 @@ type spooledPoison struct {
 // safe: such a Poison comes from a check that the sink applies to every topic, so the sink rejects the record again
 // when the record is released.
 func marshalPoison(err error) []byte {
-	poison, isPoison := errors.AsType[*poison.Poison](err)
+	bad, isPoison := errors.AsType[*poison.Poison](err)
 	routed, hasRouterCause := errors.AsType[*router.Poison](err)
 	if !isPoison || !hasRouterCause {
 		return nil
 	}
 
 	r := spooledPoison{
-		Routed: *routed, Size: poison.Size,
+		Routed: *routed, Size: bad.Size,
 		ID: []byte(routed.ID), Position: []byte(routed.Position), Topic: []byte(routed.Topic),
 	}
 	r.Routed.Err = nil
@@ -64,7 +64,7 @@ func unmarshalPoison(b []byte) *poison.Poison {
 		r.Routed.Err = errors.New(r.Cause)
 	}
 
-	poison := poison.FromRouter(&r.Routed)
-	poison.Size = r.Size
-	return poison
+	bad := poison.FromRouter(&r.Routed)
+	bad.Size = r.Size
+	return bad
 }

@@ -197,7 +197,7 @@ func (h *Sink) nextToReleaseLocked(queues queueSet) *Next {
 }
 
 // releaseLocked passes a held record to the real sink without blocking. If the record is poison, it applies the poison
-// policy, as the pump would. poison is the encoder's rejection of the record, or noPoison. The result is false if the
+// policy, as the pump would. bad is the encoder's rejection of the record, or noPoison. The result is false if the
 // sink is full or the policy halts the relay.
 //
 // Holder.Release removes the record from its queue only if the callback returns nil. If the partition has stalled

@@ -53,8 +53,8 @@ func serveSkip(w http.ResponseWriter, r *http.Request, chosen []Relay) {
 		return
 	}
 	if topic != "" {
-		servePermitted(w, r, chosen[0], func(ctx context.Context, c Controls, permit *permit.Permit) (string, error) {
-			return c.SkipTopic(ctx, topic, deadLetter, permit)
+		servePermitted(w, r, chosen[0], func(ctx context.Context, c Controls, granted *permit.Permit) (string, error) {
+			return c.SkipTopic(ctx, topic, deadLetter, granted)
 		})
 		return
 	}
@@ -72,8 +72,8 @@ func serveRetry(w http.ResponseWriter, r *http.Request, chosen []Relay) {
 		plain(w, http.StatusBadRequest, "/retry needs position, and source if there are several")
 		return
 	}
-	servePermitted(w, r, chosen[0], func(ctx context.Context, c Controls, permit *permit.Permit) (string, error) {
-		return c.Retry(ctx, position, permit)
+	servePermitted(w, r, chosen[0], func(ctx context.Context, c Controls, granted *permit.Permit) (string, error) {
+		return c.Retry(ctx, position, granted)
 	})
 }
 

@@ -63,8 +63,8 @@ type Controls interface {
 	Pause(ctx context.Context) (string, error)
 	Resume(ctx context.Context) (string, error)
 	Skip(ctx context.Context, position string, how relay.SkipOptions) (string, error)
-	Retry(ctx context.Context, position string, permit *permit.Permit) (string, error)
-	SkipTopic(ctx context.Context, topic string, deadLetter bool, permit *permit.Permit) (string, error)
+	Retry(ctx context.Context, position string, granted *permit.Permit) (string, error)
+	SkipTopic(ctx context.Context, topic string, deadLetter bool, granted *permit.Permit) (string, error)
 }
 
 // Server is a listening HTTP server.

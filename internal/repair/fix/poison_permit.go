@@ -101,7 +101,7 @@ func (c *poisonRun) publishWithPermit(ctx context.Context, halt *status.Halt) (b
 	// includes the halt's row. The permit also lists the corrected rows before first, which the relay reads again if a
 	// stall has kept its checkpoint back. correctionsConfirmed means that the operator has agreed at an earlier halt to
 	// publish all later corrected rows.
-	permit, ahead := c.count.BuildPermit(first, c.All)
+	granted, ahead := c.count.BuildPermit(first, c.All)
 	if !c.correctionsConfirmed {
 		plan := describePermitPlan(ahead, c.count.Rows[first+len(ahead):]) + c.stallDuplicatesWarning()
 		if rejectedByKafka(halt) {
@@ -114,7 +114,7 @@ func (c *poisonRun) publishWithPermit(ctx context.Context, halt *status.Halt) (b
 
 	// Publish and verify. The count is out of date afterwards.
 	defer func() { c.count = nil }()
-	if err := c.Relay.Permit(halt.Position, permit); err != nil {
+	if err := c.Relay.Permit(halt.Position, granted); err != nil {
 		return false, err
 	}
 	err := c.verifyPermit(ctx, halt, ahead)

@@ -449,12 +449,12 @@ func (r *failedRowRouter) possibleFingerprints(
 	// build. A part that failed is null or omitted. The row can still be matched, unless the value itself needs the
 	// column. The value is then nil, and must not be mistaken for a tombstone. The commit time is made up.
 	outcome, problem := r.router.Route(r.binding, r.cells, router.Meta{CommitMicros: 1e9}, madeUpRowNumber, &r.rec)
-	poison, _ := errors.AsType[*router.Poison](problem)
-	columnIsMissing := poison != nil && poison.Reason == router.ReasonMissingColumn
+	bad, _ := errors.AsType[*router.Poison](problem)
+	columnIsMissing := bad != nil && bad.Reason == router.ReasonMissingColumn
 	if outcome != router.Routed && !columnIsMissing {
 		return nil, nil
 	}
-	if poison != nil && r.rec.Value == nil {
+	if bad != nil && r.rec.Value == nil {
 		return nil, nil
 	}
 

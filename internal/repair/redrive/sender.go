@@ -116,8 +116,8 @@ func (s *kafkaSender) Send(ctx context.Context, records ...*router.Record) (acke
 func (s *kafkaSender) publish(ctx context.Context) error {
 	for i, rec := range s.records {
 		err := s.sink.Publish(ctx, rec, s.firstSequence+uint64(i))
-		if poison, refused := errors.AsType[*poison.Poison](err); refused {
-			s.handleRefusal(poison, rec)
+		if bad, refused := errors.AsType[*poison.Poison](err); refused {
+			s.handleRefusal(bad, rec)
 			break
 		}
 		if err != nil {
@@ -158,8 +158,8 @@ func (s *kafkaSender) connect(ctx context.Context) error {
 		return nil
 	}
 	// The sink calls Judge to ask what to do with a refused record, and Poisoned once it has halted a partition.
-	sink, err := publisher.New(s.options.Kafka, sink.Hooks{
-		Acked: s.recordAcks, Judge: s.handleRefusal, Poisoned: func(poison *poison.Poison) { s.abortSend(refusalOf(poison)) },
+	out, err := publisher.New(s.options.Kafka, sink.Hooks{
+		Acked: s.recordAcks, Judge: s.handleRefusal, Poisoned: func(bad *poison.Poison) { s.abortSend(refusalOf(bad)) },
 	})
 	if err != nil {
 		return err
@@ -167,8 +167,8 @@ func (s *kafkaSender) connect(ctx context.Context) error {
 
 	running, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	var done sync.WaitGroup
-	done.Go(func() { s.abortSend(sink.Run(running)) })
-	s.sink = sink
+	done.Go(func() { s.abortSend(out.Run(running)) })
+	s.sink = out
 	s.stopSink = func() {
 		cancel()
 		done.Wait()
@@ -201,10 +201,10 @@ func (s *kafkaSender) recordAcks(numbers []uint64) {
 
 // handleRefusal records that a record was refused. If the record was sent alone, it tells the sink to drop the record,
 // so that the sink stays usable. Otherwise the sink halts the record's partition, which aborts the Send.
-func (s *kafkaSender) handleRefusal(poison *poison.Poison, _ *router.Record) (_ *router.Record, drop bool) {
+func (s *kafkaSender) handleRefusal(bad *poison.Poison, _ *router.Record) (_ *router.Record, drop bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.refusal = refusalOf(poison)
+	s.refusal = refusalOf(bad)
 	return nil, len(s.records) == 1
 }
 
@@ -216,9 +216,9 @@ func (s *kafkaSender) abortSend(cause error) {
 
 // refusalOf converts the sink's error for a poison record to a deadletter.RefusedError. It prefers the publisher's own
 // error, if there is one.
-func refusalOf(poison *poison.Poison) error {
-	if cause, ok := errors.AsType[*publisher.PoisonError](poison); ok {
+func refusalOf(bad *poison.Poison) error {
+	if cause, ok := errors.AsType[*publisher.PoisonError](bad); ok {
 		return &deadletter.RefusedError{Err: cause}
 	}
-	return &deadletter.RefusedError{Err: poison}
+	return &deadletter.RefusedError{Err: bad}
 }

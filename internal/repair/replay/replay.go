@@ -206,14 +206,14 @@ func (r *Replayer) Run(ctx context.Context, q Request) (Result, error) {
 	if err != nil {
 		return Result{}, err
 	}
-	publisher, err := republish.StartPublisher(ctx, r.Kafka)
+	pub, err := republish.StartPublisher(ctx, r.Kafka)
 	if err != nil {
 		return Result{}, err
 	}
 	// Keep publishing after Kafka has rejected a record, and list that record's row as unsent.
-	publisher.SkipsRejected = true
-	publisher.OnSkip = func(poison *poison.Poison, rec *router.Record) {
-		s.unsent.add(rec.Table, rowName(rec.Trace), poison.Reason, poison)
+	pub.SkipsRejected = true
+	pub.OnSkip = func(bad *poison.Poison, rec *router.Record) {
+		s.unsent.add(rec.Table, rowName(rec.Trace), bad.Reason, bad)
 	}
 
 	// The burst allows 10 ms worth of records at once, so that timers that fire late do not lower the rate.
@@ -224,7 +224,7 @@ func (r *Replayer) Run(ctx context.Context, q Request) (Result, error) {
 		}
 		if !limit.Allow() {
 			// Send the enqueued records now, so that they do not wait in a batch during the pause.
-			publisher.Flush()
+			pub.Flush()
 			if err := limit.Wait(ctx); err != nil {
 				return err
 			}
@@ -232,15 +232,15 @@ func (r *Replayer) Run(ctx context.Context, q Request) (Result, error) {
 
 		// Trace carries the row's name to OnSkip, in case Kafka rejects the record.
 		rec.Trace = []byte(s.listedName(row))
-		return publisher.Publish(rec)
+		return pub.Publish(rec)
 	})
 
 	// Drain waits for Kafka's acknowledgements. It runs after an error too, so that Published counts what was sent.
-	err = cmp.Or(err, publisher.Drain())
-	publisher.Close()
+	err = cmp.Or(err, pub.Drain())
+	pub.Close()
 
-	s.result.Published, s.result.Unsent = publisher.Acked(), s.unsent.groups
-	if rejected := publisher.Rejected(); err == nil && rejected != nil {
+	s.result.Published, s.result.Unsent = pub.Acked(), s.unsent.groups
+	if rejected := pub.Rejected(); err == nil && rejected != nil {
 		err = fmt.Errorf("%w: %w", ErrRejected, rejected)
 	}
 	return s.result, err

@@ -98,18 +98,18 @@ func (a *auditedRelay) awaitVerified(ctx context.Context, c *child, rows int64) 
 }
 
 func (a *auditedRelay) auditStatus(ctx context.Context) (status.Audit, error) {
-	var status struct {
+	var st struct {
 		Audit status.Audit `json:"audit"`
 	}
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+a.address+"/status", http.NoBody)
 	if err != nil {
-		return status.Audit, err
+		return st.Audit, err
 	}
 	response, err := http.DefaultClient.Do(request)
 	if err != nil {
-		return status.Audit, err
+		return st.Audit, err
 	}
 	defer response.Body.Close()
-	err = json.NewDecoder(response.Body).Decode(&status)
-	return status.Audit, err
+	err = json.NewDecoder(response.Body).Decode(&st)
+	return st.Audit, err
 }
