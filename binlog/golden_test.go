@@ -33,7 +33,7 @@ func TestStatusGolden(t *testing.T) {
 			{binlog.ReasonOtherServer, "binlog", "hasOffsets"},
 			{binlog.ReasonGTIDOrder, "binlog", "checkJump"},
 			{binlog.ReasonTableNames, "binlog", "checkCase"},
-			{binlog.ReasonSnapshot, "snapshot", "refuse"},
+			{binlog.ReasonSnapshot, "internal/snapshot", "refuse"},
 			{binlog.ReasonPoll, "internal/poll", "haltAt"},
 		} {
 			s.Sample("A halt that needs a server", func(tr *golden.Trouble) {
