@@ -79,6 +79,15 @@ var bans = []ban{
 		reason: "the engine must stay testable without a configuration",
 	},
 	{
+		in: []string{"relay", "relay/*"}, except: notForProduction,
+		of:     []string{"internal/kafka/publisher", "internal/kafka/publisher/*", "internal/sink/*"},
+		reason: "the engine knows its sink only as a sink.Sink",
+	},
+	{
+		in: []string{"config"}, of: []string{"router", "router/*", "checkpoint", "internal/poison", "internal/sink"},
+		reason: "the configuration knows no component; convert it in internal/app/setup",
+	},
+	{
 		in:     []string{"cmd/*"},
 		of:     []string{"internal/kafka/publisher", "internal/kafka/publisher/*", "internal/sink/*", "relay/hold"},
 		reason: "no record may pass through cmd",
@@ -207,6 +216,8 @@ func TestFaultsAreFound(t *testing.T) {
 		"the engine in its part":      {"relay/standby", "relay", "run the engine"},
 		"a part of the engine":        {"internal/repair/replay", "relay/hold", "part of the engine"},
 		"a configured engine":         {"relay", "config", "without a configuration"},
+		"the publisher in the engine": {"relay", "internal/kafka/publisher", "only as a sink.Sink"},
+		"a leaf":                      {"config", "router", "knows no component"},
 		"I/O in a pure one":           {"binlog/jsonb", "net/http", "without I/O"},
 		"a log in a pure one":         {"router", "log/slog", "without I/O"},
 		"tests in production":         {"cmd/outbox-relay", "relay/relaytest", "not for production"},
