@@ -307,6 +307,8 @@ func (l *loader) load(ctx context.Context, skip *skipRequest) (*checkpoint.Check
 		return nil, err
 	case absent && last == nil && r.history.others.StoodBy():
 		return nil, &lostCheckpoint{cause: err, stoodBy: true}
+	case absent && last == nil && r.opts.ExitAtFirstStart:
+		return nil, ErrFirstStart
 	case absent && last == nil:
 		return l.firstCheckpoint(ctx)
 	case absent && l.token > 0, confirmedByOperator:

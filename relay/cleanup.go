@@ -33,7 +33,7 @@ const (
 	maxLagForDelete = time.Minute
 )
 
-// marking connects a session to the marker of after_publish. It is the session's follower.
+// marking connects a session to the marker of after_publish. The inputs announce their rows to it.
 type marking struct {
 	*afterpublish.Marker
 
@@ -85,7 +85,7 @@ func (s *session) attachMarking(o *afterpublish.Options, c *checkpoint.Checkpoin
 	marker, err := afterpublish.New(o, c)
 	m := &marking{Marker: marker, session: s}
 	s.tasks = append(s.tasks, func(ctx context.Context) { marker.Run(ctx, s.mayMark) })
-	s.follower = m
+	s.marking = m
 	s.cleanups = append(s.cleanups, marker)
 	s.saver.marking = marker
 	s.poison.onFailed = marker.RecordFailure
@@ -160,6 +160,7 @@ func (m *marking) addErrorsToStats(stats *sink.Stats) {
 	}
 }
 
+// beforeTransaction precedes the rows of tx, and removes tx.Lost from the position. It may hold the pump back.
 func (m *marking) beforeTransaction(ctx context.Context, from binlog.TransactionReader, tx *binlog.Transaction) error {
 	if m.server == nil { // this is the session's first transaction
 		start := m.session.tracker.Position().Set

@@ -34,21 +34,6 @@ func (c inputContexts) orPaused(err error) error {
 	return err
 }
 
-// follower acts on the rows of the binlog and of snapshots after they are published, and the inputs announce those rows
-// to it. The only implementation is marking, for after_publish.
-type follower interface {
-	// beforeTransaction precedes the rows of tx, and removes tx.Lost from the position. It may hold the pump back.
-	beforeTransaction(ctx context.Context, from binlog.TransactionReader, tx *binlog.Transaction) error
-	// beforeBatch holds a snapshot back while the follower is full, or until ctx ends.
-	beforeBatch(ctx context.Context)
-	// StageSnapshotRow precedes the routing of a snapshot row, and SnapshotRowEnqueued follows if the sink takes the
-	// row.
-	StageSnapshotRow(seq uint64, position []byte, row *binlog.Row)
-	SnapshotRowEnqueued()
-	// finish lets the follower catch up after the last save of a clean stop. ctx is that of Run.
-	finish(ctx, work context.Context) error
-}
-
 // RowSource returns rows that are read with SELECT, in batches. The binlog is read once a batch is caught up.
 type RowSource interface {
 	// Next blocks until there is a batch, which is valid until the next call.

@@ -28,7 +28,7 @@ type binlogInput struct {
 	binlog.TransactionReader
 
 	pump       *pump
-	follower   follower            // may be nil
+	marking    *marking            // nil without a marker
 	partial    partialTransactions // the transactions whose first rows an earlier session has published
 	overlap    *overlap            // counts rows that the last snapshot may have published too; may be nil
 	updates    *updatedRowRecorder
@@ -64,7 +64,7 @@ func (s *session) openBinlog() error {
 	}
 
 	in := &binlogInput{
-		pump: s.pump, TransactionReader: source, follower: s.follower, partial: s.saver.partial, updates: updates,
+		pump: s.pump, TransactionReader: source, marking: s.marking, partial: s.saver.partial, updates: updates,
 		readBeforeHalt: s.readBeforeHalt,
 		duplicates:     duplicateWatch{opts: s.opts, log: s.log, problems: s.saver.problems, highestIDs: map[string]uint64{}},
 	}
@@ -112,10 +112,10 @@ func (in *binlogInput) handleTransaction(read, enqueue context.Context, tx *binl
 
 	p.decider.beginTransaction(tx)
 
-	// Lost GTIDs must leave the position before it gains those of tx, because the server may use them again. A follower
+	// Lost GTIDs must leave the position before it gains those of tx, because the server may use them again. The marker
 	// removes them itself, together with its own record of them.
-	if in.follower != nil {
-		if err := in.follower.beforeTransaction(read, in.TransactionReader, tx); err != nil {
+	if in.marking != nil {
+		if err := in.marking.beforeTransaction(read, in.TransactionReader, tx); err != nil {
 			return err
 		}
 	} else if tx.Lost != nil {

@@ -33,7 +33,7 @@ type snapshotInput struct {
 
 	pump         *pump
 	saver        *saver
-	follower     follower     // may be nil
+	marking      *marking     // nil without a marker
 	successor    *binlogInput // takes over after the last batch
 	positionTime time.Time    // when the last transaction of the position committed; zero if that is unknown
 	started      time.Time    // of the snapshot, which may be older than the session
@@ -42,7 +42,7 @@ type snapshotInput struct {
 
 func (s *session) openSnapshot(start checkpoint.Position, successor *binlogInput) (err error) {
 	in := &snapshotInput{
-		pump: s.pump, saver: s.saver, follower: s.follower, successor: successor, started: start.Snapshot.Started,
+		pump: s.pump, saver: s.saver, marking: s.marking, successor: successor, started: start.Snapshot.Started,
 	}
 	if micros := s.saved.place().Micros; micros != 0 {
 		in.positionTime = time.UnixMicro(micros)
@@ -66,9 +66,9 @@ func (in *snapshotInput) run(ctxs inputContexts) (err error) {
 // nextBatch reads one batch and enqueues its rows.
 func (in *snapshotInput) nextBatch(read, enqueue context.Context) error {
 	p := in.pump
-	if in.follower != nil {
+	if in.marking != nil {
 		// If read ends during this wait, Next is called nevertheless, because that call disconnects.
-		in.follower.beforeBatch(read)
+		in.marking.beforeBatch(read)
 	}
 	batch, err := in.Next(read)
 	if err != nil {
@@ -133,10 +133,10 @@ func (in *snapshotInput) publishRows(ctx context.Context, batch RowBatch) error 
 	p := in.pump
 	now := time.Now().UnixMicro()
 	p.from = origin{seq: p.tracker.BeginRows(now), batch: batch}
-	if in.follower != nil {
-		// The follower must learn of a row under the committer's lock. After publishRow, a commit may already include
+	if in.marking != nil {
+		// The marker must learn of a row under the committer's lock. After publishRow, a commit may already include
 		// the row.
-		p.from.onEnqueued = in.follower.SnapshotRowEnqueued
+		p.from.onEnqueued = in.marking.SnapshotRowEnqueued
 	}
 
 	for {
@@ -150,8 +150,8 @@ func (in *snapshotInput) publishRows(ctx context.Context, batch RowBatch) error 
 		}
 
 		p.from.name = batch.Position()
-		if in.follower != nil {
-			in.follower.StageSnapshotRow(p.from.seq, p.from.name, &p.row)
+		if in.marking != nil {
+			in.marking.StageSnapshotRow(p.from.seq, p.from.name, &p.row)
 		}
 		if _, err := p.publishRow(ctx, now); err != nil {
 			return err

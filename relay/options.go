@@ -71,9 +71,10 @@ type Timing struct {
 
 // Exit says when Run returns although its context has not ended.
 type Exit struct {
-	NoStandby     bool // return ErrActive instead of standing by
-	UntilCaughtUp bool // stop once everything committed at the first connect is published, or at a halt
-	ExitOnHalt    bool // return the *HaltError instead of staying up
+	NoStandby        bool // return ErrActive instead of standing by
+	UntilCaughtUp    bool // stop once everything committed at the first connect is published, or at a halt
+	ExitOnHalt       bool // return the *HaltError instead of staying up
+	ExitAtFirstStart bool // return ErrFirstStart instead of starting without a checkpoint
 }
 
 // Commands says how the commands that the relay prints can reach it.

@@ -41,6 +41,8 @@ type Relay struct {
 var (
 	// ErrActive is returned when another relay of this name is active and the relay may not stand by.
 	ErrActive = errors.New("another relay of this name is active")
+	// ErrFirstStart is returned under ExitAtFirstStart.
+	ErrFirstStart = errors.New("there is no checkpoint")
 	// ErrTables is returned when the tables may not be changed now.
 	ErrTables = errors.New("the tables cannot be changed yet")
 

@@ -41,8 +41,8 @@ func (s *session) noteRenames(change binlog.SchemaChange) {
 	for _, table := range s.straysForSource() {
 		change.Retire(table)
 	}
-	if m, marks := s.follower.(*marking); marks {
-		m.SchemaChanged(change)
+	if s.marking != nil {
+		s.marking.SchemaChanged(change)
 	}
 }
 

@@ -57,7 +57,7 @@ type session struct {
 	tasks      []func(context.Context) // each runs on a goroutine of its own until the session ends
 	onAck      func(seqs []uint64)     // sees acknowledgements before the tracker does; may be nil
 	amendStats []func(*sink.Stats)     // add their errors to those of the sink
-	follower   follower                // may be nil
+	marking    *marking                // nil without a marker
 	auditor    auditing.Auditor        // may be nil
 	cleanups   []cleanupPart
 
@@ -308,10 +308,10 @@ func (s *session) run(ctx context.Context) error {
 	if err == nil && ctx.Err() == nil && len(s.saver.gaps.list()) > 0 {
 		err = s.examineGapsBeforeExit(ctx)
 	}
-	if err != nil || s.follower == nil {
+	if err != nil || s.marking == nil {
 		return err
 	}
-	return s.follower.finish(ctx, work)
+	return s.marking.finish(ctx, work)
 }
 
 // awaitEnd returns when the session has ended, or one drain timeout after ctx.
@@ -369,14 +369,20 @@ func (s *session) acked(seqs []uint64) {
 	if s.onAck != nil {
 		s.onAck(seqs)
 	}
-	s.progress.acked(s.stalls.ackHeldRecords(seqs))
+	ofTracker := seqs
+	if holding := s.stalls.holding; holding != nil {
+		ofTracker = holding.AckHeld(seqs)
+	}
+	s.progress.acked(ofTracker)
 	s.saver.trickle.unsaved.Add(int64(len(seqs)))
 }
 
 // poisoned implements sink.Hooks.Poisoned. It halts the session at a record that the sink has rejected.
 func (s *session) poisoned(p *poison.Poison) {
 	p.FillGTID()
-	s.stalls.notePoisonHalt(p)
+	if holding := s.stalls.holding; holding != nil {
+		holding.NotePoisonHalt(p)
+	}
 
 	if s.committer == nil || p.GTID == "" { // no GTID means no single row, so a restart would not help
 		s.rejected.CompareAndSwap(nil, p)
@@ -449,10 +455,13 @@ func (s *session) save(ctx context.Context) error {
 func (s *session) drain(ctx context.Context, waitForStalled bool) {
 	s.sink.Flush()
 	var err error
-	if s.committer != nil {
+	switch {
+	case s.committer != nil:
 		err = s.committer.commit(ctx)
-	} else {
-		err = s.stalls.drain(ctx, s.sink, waitForStalled)
+	case s.stalls.holding != nil:
+		err = s.stalls.holding.DrainAll(ctx, waitForStalled)
+	default:
+		err = s.sink.Drain(ctx)
 	}
 
 	switch {

@@ -1,14 +1,12 @@
 package relay
 
 import (
-	"context"
 	"log/slog"
 	"sync/atomic"
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/poison"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/sink"
 	"outbox-relay/relay/hold"
@@ -83,31 +81,6 @@ func (s *stalls) shareSpool(hooks binlog.Hooks) binlog.Hooks {
 		hooks.Allowed = func() bool { return allowed() && !h.ReaderWaits() }
 	}
 	return hooks
-}
-
-// ackHeldRecords takes the sequence numbers of records that Kafka has acknowledged. It accounts for the records that
-// were held, and returns the other numbers, which the caller must pass to the tracker.
-func (s *stalls) ackHeldRecords(seqs []uint64) []uint64 {
-	if s.holding == nil {
-		return seqs
-	}
-	return s.holding.AckHeld(seqs)
-}
-
-// notePoisonHalt is called when the sink has halted a partition at the poison row p.
-func (s *stalls) notePoisonHalt(p *poison.Poison) {
-	if s.holding != nil {
-		s.holding.NotePoisonHalt(p)
-	}
-}
-
-// drain waits until Kafka has acknowledged all records, including the held records. Unless waitForStalled is set, it
-// returns an error instead of waiting for isolated topics.
-func (s *stalls) drain(ctx context.Context, out sink.Sink, waitForStalled bool) error {
-	if s.holding == nil {
-		return out.Drain(ctx)
-	}
-	return s.holding.DrainAll(ctx, waitForStalled)
 }
 
 // addWaitsToStats adds to stats the waits that the real sink cannot report: held records, unavailable schemas, and a

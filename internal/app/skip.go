@@ -26,50 +26,22 @@ func SkipStopped(
 	if err != nil {
 		return "", err
 	}
-	o.ExitOnHalt, o.Commands.Stopped, o.Standby.Checker = false, true, nil
-	refusal := noFirstStart{setup.StoreLocation(f.Identity(cfg))}
-	switch source := o.Source.(type) {
-	case *binlogSource:
-		o.Source = storedBinlogSource{source, refusal}
-	case *pollSource:
-		o.Source = storedPollSource{source, refusal}
-	}
-
+	o.ExitOnHalt, o.ExitAtFirstStart, o.Commands.Stopped, o.Standby.Checker = false, true, true, nil
 	r, err := relay.New(o)
 	if err != nil {
 		return "", err
 	}
 	ctx, stop := context.WithCancelCause(ctx)
 	defer async.Start(ctx, func(ctx context.Context) { stop(r.Run(ctx)) })()
-	if err := awaitHalt(ctx, r); err != nil {
+	if err := awaitHalt(ctx, r); errors.Is(err, relay.ErrFirstStart) {
+		return "", fmt.Errorf("nothing was skipped: there is no checkpoint at %s", setup.StoreLocation(f.Identity(cfg)))
+	} else if err != nil {
 		return "", err
 	}
 	storing, cancel := context.WithTimeout(ctx, skipPatience)
 	defer cancel()
 	return r.Skip(storing, position, relay.SkipOptions{DeadLetter: deadLetter})
 }
-
-// noFirstStart refuses to start without a checkpoint, because no halt can be skipped then.
-type noFirstStart struct{ location string }
-
-func (n noFirstStart) refuse() (relay.First, error) {
-	return relay.First{}, fmt.Errorf("nothing was skipped: there is no checkpoint at %s", n.location)
-}
-
-// storedBinlogSource and storedPollSource start only from a stored checkpoint.
-type (
-	storedBinlogSource struct {
-		*binlogSource
-		noFirstStart
-	}
-	storedPollSource struct {
-		*pollSource
-		noFirstStart
-	}
-)
-
-func (s storedBinlogSource) First(context.Context) (relay.First, error) { return s.refuse() }
-func (s storedPollSource) First(context.Context) (relay.First, error)   { return s.refuse() }
 
 // awaitHalt returns nil once r has halted, or an error that says why it will not.
 func awaitHalt(ctx context.Context, r *relay.Relay) error {

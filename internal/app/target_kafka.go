@@ -1,8 +1,6 @@
 package app
 
 import (
-	"context"
-
 	"github.com/prometheus/client_golang/prometheus"
 
 	"outbox-relay/checkpoint"
@@ -13,9 +11,7 @@ import (
 	"outbox-relay/internal/app/start"
 	"outbox-relay/internal/cleanup"
 	"outbox-relay/internal/kafka/conn"
-	"outbox-relay/internal/kafka/txn"
-	"outbox-relay/internal/problem"
-	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/kafka/publisher"
 	"outbox-relay/internal/sink"
 	"outbox-relay/relay"
 )
@@ -34,10 +30,10 @@ func (a assembly) kafkaTarget() (relay.Target, []relay.Watcher) {
 		Output: kafkaOutput{a}, Type: string(a.flags.Sink), Brokers: cfg.Kafka.Brokers,
 		StoreInKafka: cfg.Checkpoint.Store == config.StoreKafka, WatchSink: true,
 
-		Reviewer:         startReviewer{cfg, a.flags},
+		Reviewer:         start.Reviewer{Config: cfg, Flags: a.flags},
 		Gaps:             inspect.Gaps{Config: cfg, Flags: a.flags, Log: a.log},
 		Cluster:          kafkaCluster{&cluster.Topics, cluster, cfg},
-		DeadLetterTopics: deadLetterTopics{cfg},
+		DeadLetterTopics: setup.PoisonTopicCheck{Config: cfg},
 		DeadLetters:      letters,
 
 		Audit:        a.audit(),
@@ -74,34 +70,22 @@ func (o kafkaOutput) OpenStore() (checkpoint.Store, error) {
 }
 
 func (o kafkaOutput) OpenSink(store checkpoint.Store, hooks sink.Hooks, reg prometheus.Registerer) (sink.Sink, error) {
-	// The records and the checkpoint must be in one Kafka transaction, so the sink uses the store's transactional.id.
-	var coordinator *txn.Coordinator
-	if k, ok := store.(modeStore).Store.(*kafkastore.Store); ok && o.cfg.Kafka.Delivery == config.DeliveryExactlyOnce {
-		coordinator = k.Coordinator()
+	cfg, options := o.cfg, setup.KafkaOptions(o.cfg)
+	options.Parking, options.Cluster = setup.ParkingOf(cfg), setup.ClusterOf(cfg)
+	options.Logger, options.Registerer = o.log, reg
+	if o.flags.Tracer != nil {
+		options.Observer = o.flags.Tracer.Observer(cfg.Name)
 	}
-	return newKafkaSink(o.cfg, hooks, coordinator, o.log, reg, o.flags.Tracer)
-}
+	if setup.Points != nil {
+		options.Step = func(step string) { setup.Points(relay.Point(step)) }
+	}
 
-// startReviewer implements relay.Reviewer with package start.
-type startReviewer struct {
-	cfg   *config.Config
-	flags setup.RunOptions
-}
-
-func (r startReviewer) Omitted(ctx context.Context) *loss.Loss {
-	return start.Omitted(ctx, r.cfg, r.flags)
-}
-
-func (r startReviewer) Review(ctx context.Context, c *checkpoint.Checkpoint, first bool) *problem.Problem {
-	return start.Review(ctx, r.cfg, r.flags, c, first)
-}
-
-func (r startReviewer) ReviewIDs(ctx context.Context, table string, before, row checkpoint.HighestID) *problem.Problem {
-	return start.ReviewIDs(ctx, r.cfg, table, before, row)
-}
-
-func (startReviewer) RaiseIDs(table string, next uint64) problem.Step {
-	return start.RaiseStep(table, next)
+	// The records and the checkpoint must be in one Kafka transaction, so the sink uses the store's transactional.id.
+	if k, ok := store.(modeStore).Store.(*kafkastore.Store); ok && cfg.Kafka.Delivery == config.DeliveryExactlyOnce {
+		options.Coordinator = k.Coordinator()
+		return publisher.NewTransactional(options, hooks, cfg.Name, cfg.Checkpoint.Topic)
+	}
+	return publisher.New(options, hooks)
 }
 
 // kafkaCluster implements relay.Cluster.
@@ -116,15 +100,4 @@ func (k kafkaCluster) ID() string { return k.identity.ID() }
 
 func (k kafkaCluster) RulePeriods(c *checkpoint.Checkpoint) []cleanup.RulePeriod {
 	return setup.Eras(k.cfg, c)
-}
-
-// deadLetterTopics implements relay.DeadLetterTopics.
-type deadLetterTopics struct{ cfg *config.Config }
-
-func (d deadLetterTopics) MissingTopic(ctx context.Context, rule int) string {
-	return setup.MissingPoisonTopic(ctx, d.cfg, rule)
-}
-
-func (d deadLetterTopics) MissingACLs(ctx context.Context, rule int) (problem.Steps, bool) {
-	return setup.DeadLetterACLs(ctx, d.cfg, rule)
 }

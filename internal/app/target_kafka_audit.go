@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/sha256"
-	"encoding/json"
 	"fmt"
 	"slices"
 
@@ -14,7 +13,6 @@ import (
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/kafka/kafkaread"
 	"outbox-relay/internal/readback/audit"
-	"outbox-relay/internal/readback/auditing"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
 	"outbox-relay/internal/support/stable"
@@ -23,13 +21,6 @@ import (
 	"outbox-relay/relay"
 	"outbox-relay/router"
 )
-
-// kafkaAudit implements relay.Audit.
-type kafkaAudit struct{ options *audit.Options }
-
-func (k kafkaAudit) NewAuditor(state json.RawMessage, hooks auditing.Hooks) auditing.Auditor {
-	return audit.New(k.options, state, hooks)
-}
 
 // audit returns the audit, or nil if it is off.
 func (a assembly) audit() relay.Audit {
@@ -40,7 +31,7 @@ func (a assembly) audit() relay.Audit {
 
 	own := inspect.ReaderConfig(cfg)
 	own.Source.OnStatementWrite, own.Source.OnUnknownXA = config.PolicyIgnore, config.PolicySkip // such rows are unknown
-	return kafkaAudit{&audit.Options{
+	return &audit.Options{
 		Delay: cmp.Or(cfg.Audit.Delay, setup.DefaultAuditDelay), Repair: cfg.Audit.OnMissing == config.OnMissingRepair,
 		Rules: auditFingerprints(cfg), ReleasesUncovered: !cfg.RequiresAudit(),
 		Deletes: slices.ContainsFunc(setup.MarkRules(cfg), func(r outbox.Rule) bool {
@@ -62,7 +53,7 @@ func (a assembly) audit() relay.Audit {
 			return v
 		},
 		Logger: a.log, Grants: setup.DeniedGrants(cfg), Group: flags.Audits, Name: cfg.Name,
-	}}
+	}
 }
 
 // auditFingerprints identifies the rules of each table or pattern.

@@ -49,10 +49,6 @@ type Options struct {
 	Budget *spool.Budget // the shared disk budget of which Limits.Disk is a part
 	// DeadLetterTopics are never spooled, because the sink must keep dead letters in order and count their parked keys.
 	DeadLetterTopics []string
-	// Origin returns the topic for which a dead letter's row was meant.
-	Origin func(letter *router.Record) string
-	// Describe turns sink.RecalledRecord.Refusal into Record.Refusal.
-	Describe func(refusal error) []byte
 	// Moved is called when the Ledger has taken over a record, which changes the record's sequence number. Moved must
 	// acknowledge the old number, from, in the tracker. It must not call the Sink.
 	Moved func(from, to uint64)
@@ -290,7 +286,7 @@ func (h *Holder) recall(s sink.StalledTopic, now time.Time) {
 		// which a restart decides whether the row is already published.
 		const takeRecords = false
 		h.opts.Sink.Recall(s.Name, takeRecords, func(letter *router.Record, seq uint64) uint64 {
-			return h.moveToLedger(h.opts.Origin(letter), seq, now)
+			return h.moveToLedger(rowTopic(letter), seq, now)
 		})
 		return
 	}
@@ -311,7 +307,7 @@ func (h *Holder) recall(s sink.StalledTopic, now time.Time) {
 	for _, old := range h.opts.Sink.Recall(s.Name, !h.spool.Exhausted(), keep) {
 		r, q := Record{Record: old.Record, Seq: old.Seq}, &t.queues[QueueIndex(h.opts.Sink, old.Record, t.partitionCount)]
 		if old.Refusal != nil {
-			r.Refusal = h.opts.Describe(old.Refusal)
+			r.Refusal = marshalPoison(old.Refusal)
 		}
 		if fronts[q] == nil {
 			fronts[q] = &spool.Queue{}

@@ -116,7 +116,7 @@ func NewSink(out sink.Sink, o SinkOptions) *Sink {
 	}
 	h.holder = New(Options{
 		Limits: o.Limits, Sink: o.Isolator, Ledger: o.Ledger, Budget: h.budget, DeadLetterTopics: o.DeadLetterTopics,
-		Origin: rowTopic, Describe: marshalPoison, Moved: o.Session.Held,
+		Moved: o.Session.Held,
 	})
 
 	h.report.Store(h.holder.Report())
@@ -201,7 +201,7 @@ func (h *Sink) holdLocked(rec *router.Record, seq uint64, bad *poison.Poison) er
 		r.Refusal = marshalPoison(bad)
 	}
 	if err := h.holder.Hold(r, time.Now()); err != nil {
-		h.setLastEnqueue(&enqueueResult{state: enqueueSpoolFull, cause: err})
+		h.setLastEnqueue(&enqueueResult{spoolErr: err})
 		return errNoRoom
 	}
 

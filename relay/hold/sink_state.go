@@ -9,26 +9,17 @@ import "sync/atomic"
 
 // enqueueResult is the result of the pump's latest attempt to enqueue a record.
 type enqueueResult struct {
-	state enqueueState
-	cause error // why the spool refused the record; set only with enqueueSpoolFull
+	// bufferFull means that the real sink's in-flight buffer is full. The pump waits for acknowledgements, or for stalled
+	// records to move from that buffer to the spool.
+	bufferFull bool
+	// spoolErr is why the spool has refused the record. The pump waits for held records to be released.
+	spoolErr error
 }
-
-type enqueueState uint8
-
-const (
-	// enqueueAccepted means that the spool or the real sink took the record, so the pump continues.
-	enqueueAccepted enqueueState = iota
-	// enqueueSinkFull means that the real sink's in-flight buffer is full. The pump waits for acknowledgements, or for
-	// stalled records to move from that buffer to the spool.
-	enqueueSinkFull
-	// enqueueSpoolFull means that the spool is full. The pump waits for held records to be released.
-	enqueueSpoolFull
-)
 
 // These results are shared, so that enqueueing a record does not allocate.
 var (
-	resultAccepted = &enqueueResult{state: enqueueAccepted}
-	resultSinkFull = &enqueueResult{state: enqueueSinkFull}
+	resultAccepted = &enqueueResult{}
+	resultSinkFull = &enqueueResult{bufferFull: true}
 )
 
 // releaseState determines whether held records are released. It consists of two bits that are set but never cleared, so

@@ -15,10 +15,10 @@ import (
 func (h *Sink) Report() *Report { return h.report.Load() }
 
 // SpoolErr returns why the spool has refused the pump's latest record, or nil if it has not.
-func (h *Sink) SpoolErr() error { return h.lastEnqueue.Load().cause }
+func (h *Sink) SpoolErr() error { return h.lastEnqueue.Load().spoolErr }
 
 // BufferFull reports whether the real sink had no room for the pump's latest record.
-func (h *Sink) BufferFull() bool { return h.lastEnqueue.Load().state == enqueueSinkFull }
+func (h *Sink) BufferFull() bool { return h.lastEnqueue.Load().bufferFull }
 
 // ReserveSpool implements binlog.Hooks.ReserveSpool, so that the reader and the held rows share Config.Spool.
 func (h *Sink) ReserveSpool(size int64) bool { return h.budget.Reserve(size) }

@@ -94,7 +94,8 @@ func withReview(
 		}
 		name, c = "lost checkpoint", &checkpoint.Checkpoint{GTIDSet: new(gtid.Set)}
 	}
-	found := start.Review(ctx, cfg, f, c, first)
+	reviewer := start.Reviewer{Config: cfg, Flags: f}
+	found := reviewer.Review(ctx, c, first)
 	if found != nil && first && cfg.Source.Start != config.StartSnapshot { // only now is the search worth its time
 		search, cancel := context.WithTimeout(ctx, setup.ReadTimeout)
 		defer cancel()
@@ -102,7 +103,7 @@ func withReview(
 		if err != nil {
 			return items
 		}
-		found = start.Review(ctx, cfg, f, &checkpoint.Checkpoint{GTIDSet: position}, true)
+		found = reviewer.Review(ctx, &checkpoint.Checkpoint{GTIDSet: position}, true)
 	}
 	if found == nil {
 		return items

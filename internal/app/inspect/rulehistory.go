@@ -22,7 +22,7 @@ const (
 	contentsTimeout = 12 * time.Second
 )
 
-// RuleHistory returns relay.Options.RuleHistory.
+// RuleHistory returns relay.Target.RuleHistory.
 func RuleHistory(cfg *config.Config) *rulehistory.Options {
 	return &rulehistory.Options{
 		Rules: setup.StoredRules(cfg), Polls: cfg.Source.Polls(), Audited: audit.Through, Retentions: Retentions(cfg),

@@ -53,7 +53,7 @@ func TestAnItemsJSONHasItsCode(t *testing.T) {
 // Most items need a fault in a server, so this test finds their areas and names in the source code.
 func TestTheReferenceListsTheCodeOfEveryItem(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile("../../docs/reference/check.md")
+	page, err := os.ReadFile("../../../docs/reference/check.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -104,7 +104,7 @@ func readProgram(t *testing.T) *program {
 			Defs:  map[*ast.Ident]types.Object{}, Uses: map[*ast.Ident]types.Object{},
 		},
 	}
-	err := fs.WalkDir(os.DirFS("../.."), ".", func(name string, d fs.DirEntry, err error) error {
+	err := fs.WalkDir(os.DirFS("../../.."), ".", func(name string, d fs.DirEntry, err error) error {
 		switch {
 		case err != nil:
 			return err
@@ -113,7 +113,7 @@ func readProgram(t *testing.T) *program {
 		case !strings.HasSuffix(name, ".go") || strings.HasSuffix(name, "_test.go"):
 			return nil
 		}
-		file, err := parser.ParseFile(p.files, filepath.Join("../..", name), nil, parser.SkipObjectResolution)
+		file, err := parser.ParseFile(p.files, filepath.Join("../../..", name), nil, parser.SkipObjectResolution)
 		pkg := path.Join("outbox-relay", path.Dir(name))
 		p.syntax[pkg] = append(p.syntax[pkg], file)
 		return err

@@ -11,8 +11,12 @@ import (
 	"outbox-relay/internal/problem"
 )
 
-// MissingPoisonTopic implements relay.Options.MissingPoisonTopic.
-func MissingPoisonTopic(ctx context.Context, cfg *config.Config, rule int) string {
+// PoisonTopicCheck implements relay.DeadLetterTopics for one source.
+type PoisonTopicCheck struct{ Config *config.Config }
+
+// MissingTopic returns a rule's dead-letter topic if it is known not to exist and would not be created, or else "".
+func (d PoisonTopicCheck) MissingTopic(ctx context.Context, rule int) string {
+	cfg := d.Config
 	if create := cfg.Kafka.CreateTopics; create.Enabled || create.ByBroker {
 		return ""
 	}
@@ -28,9 +32,10 @@ func MissingPoisonTopic(ctx context.Context, cfg *config.Config, rule int) strin
 	return topic
 }
 
-// DeadLetterACLs implements relay.DeadLetterTopics.MissingACLs. "config grants" prints these only for the policy
-// dead_letter.
-func DeadLetterACLs(ctx context.Context, cfg *config.Config, rule int) (grants problem.Steps, unwritable bool) {
+// MissingACLs returns the steps that grant what a rule's dead letters lack. "config grants" prints these only for the
+// policy dead_letter.
+func (d PoisonTopicCheck) MissingACLs(ctx context.Context, rule int) (grants problem.Steps, unwritable bool) {
+	cfg := d.Config
 	topic := PoisonOfRule(cfg, rule).Topic
 	grants, denied, _ := missingACLs(ctx, cfg, []string{topic}, deadletter.Group(cfg.Name))
 

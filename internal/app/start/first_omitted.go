@@ -22,8 +22,9 @@ func Skips(cfg *config.Config) bool {
 }
 
 // Omitted returns the possible loss of a start without a checkpoint, or nil if it leaves out nothing.
-func Omitted(ctx context.Context, cfg *config.Config, f setup.RunOptions) *loss.Loss {
-	tables := inspect.Gaps{Config: cfg, Flags: f}.NotInherited(ctx, setup.NamesOf(cfg))
+func (r Reviewer) Omitted(ctx context.Context) *loss.Loss {
+	cfg := r.Config
+	tables := inspect.Gaps{Config: cfg, Flags: r.Flags}.NotInherited(ctx, setup.NamesOf(cfg))
 	if Skips(cfg) {
 		return omittedRows(ctx, cfg, tables, "existing rows", true)
 	}

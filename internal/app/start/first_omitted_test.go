@@ -47,7 +47,7 @@ tables: [{table: "`+db+`.%", topic: t}]
 	want("latest", purged, used)
 	want("earliest", purged, used)
 	want("earliest", !purged, nil) // the binlog is older than the tables
-	if cfg.Source.Start = "snapshot"; Omitted(t.Context(), cfg, setup.RunOptions{}) != nil {
+	if cfg.Source.Start = "snapshot"; (Reviewer{Config: cfg}).Omitted(t.Context()) != nil {
 		t.Error("a snapshot is a possible loss")
 	}
 	counted := db + ".counted" // as an emptied table looks after a restart

@@ -32,10 +32,15 @@ const (
 	glanceDepth = 20
 )
 
-// Review implements relay.Reviewer.Review.
-func Review(
-	ctx context.Context, cfg *config.Config, f setup.RunOptions, c *checkpoint.Checkpoint, first bool,
-) *problem.Problem {
+// Reviewer implements relay.Reviewer for one source.
+type Reviewer struct {
+	Config *config.Config
+	Flags  setup.RunOptions
+}
+
+// Review returns the problem of a start from c if Kafka is ahead of it, or nil.
+func (r Reviewer) Review(ctx context.Context, c *checkpoint.Checkpoint, first bool) *problem.Problem {
+	cfg, f := r.Config, r.Flags
 	if cfg.Source.Polls() || first && Skips(cfg) || !first && c.SourceUUID == "" {
 		return nil
 	}

@@ -41,8 +41,8 @@ func raiseIDs(ctx context.Context, cfg *config.Config, next uint64) problem.Step
 	return raiseSteps(tables, len(names)-len(tables), next)
 }
 
-// RaiseStep implements relay.Options.RaiseIDs. The step has no SQL unless table is the name of one table.
-func RaiseStep(table string, next uint64) problem.Step {
+// RaiseIDs returns the step that makes next the lowest id of new rows. It has no SQL unless table is one table's name.
+func (Reviewer) RaiseIDs(table string, next uint64) problem.Step {
 	var tables []router.TableName
 	if name, err := router.ParseTableName(table); err == nil && !name.IsPattern() {
 		tables = append(tables, name)

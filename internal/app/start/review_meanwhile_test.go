@@ -15,7 +15,6 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
-	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/router"
 )
@@ -44,7 +43,7 @@ func TestARecordThatIsPublishedDuringTheReviewIsNotUndone(t *testing.T) {
 	stored.GTIDSet, err = gtid.ParseSet(writer + ":1")
 	sandbox.Require(t, err)
 
-	if p := Review(ctx, cfg, setup.RunOptions{}, stored, false); p == nil || !strings.Contains(p.What, writer+":2") {
+	if p := (Reviewer{Config: cfg}).Review(ctx, stored, false); p == nil || !strings.Contains(p.What, writer+":2") {
 		t.Fatalf("the server lacks the transaction, but the problem is %+v", p)
 	}
 
@@ -55,7 +54,7 @@ func TestARecordThatIsPublishedDuringTheReviewIsNotUndone(t *testing.T) {
 		}
 		return nil, nil, false
 	})
-	if p := Review(ctx, cfg, setup.RunOptions{}, stored, false); p != nil {
+	if p := (Reviewer{Config: cfg}).Review(ctx, stored, false); p != nil {
 		t.Errorf("the server got the transaction before Kafka was read, but %s", p.What)
 	}
 }

@@ -75,10 +75,9 @@ func (u *undone) sinceNewStart(ctx context.Context, cfg *config.Config) *undone 
 	return u
 }
 
-// ReviewIDs implements relay.Reviewer.ReviewIDs.
-func ReviewIDs(
-	ctx context.Context, cfg *config.Config, table string, before, row checkpoint.HighestID,
-) *problem.Problem {
+// ReviewIDs returns the problem of a row whose id MySQL 5.7 has assigned again after a restart, or nil.
+func (r Reviewer) ReviewIDs(ctx context.Context, table string, before, row checkpoint.HighestID) *problem.Problem {
+	cfg := r.Config
 	name, err := router.ParseTableName(table)
 	if err != nil {
 		return nil
@@ -110,7 +109,7 @@ func ReviewIDs(
 		"been deleted, so the ids %d to %d are used again for new events; the next safe id is %d",
 		started.UTC().Format(time.RFC3339), table, row.ID, before.ID, before.ID+1)
 	return stored.NewProblem(problem.ServerRestored, quote.Terminal(what), table+row.File,
-		RaiseStep(table, before.ID+1),
+		r.RaiseIDs(table, before.ID+1),
 		problem.Do("tell the owners of the consumers; to prevent this in future, always keep the table's newest row, "+
 			"or deduplicate by another column"))
 }

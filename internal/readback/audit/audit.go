@@ -131,6 +131,11 @@ type Auditor struct {
 	err              error               // why the last pass failed; cleared when a pass reaches a later stage
 }
 
+// NewAuditor implements relay.Audit; see New.
+func (o *Options) NewAuditor(stored json.RawMessage, hooks auditing.Hooks) auditing.Auditor {
+	return New(o, stored, hooks)
+}
+
 // New returns an Auditor that continues from stored, the value of Checkpoint.Audit. stored is empty on the first start.
 // New does no I/O.
 func New(o *Options, stored json.RawMessage, hooks auditing.Hooks) *Auditor {
