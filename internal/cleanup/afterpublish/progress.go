@@ -9,12 +9,12 @@ import (
 	"reflect"
 	"slices"
 	"strconv"
-	"strings"
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/mysql/catalog"
+	"outbox-relay/internal/poison"
 	"outbox-relay/internal/table/outbox"
 )
 
@@ -220,7 +220,7 @@ func (p *markingProgress) countFailures() (n int) {
 // empty message to mean that the row was published.
 func (p *markingProgress) recordFailure(position, reason, message string) bool {
 	s, n := p.openSegment(), p.countFailures()
-	id, _ := parsePosition(position)
+	id, _, _ := poison.ParsePosition(position)
 	if n >= maxFailures {
 		s.exclude(id)
 		return false
@@ -340,20 +340,14 @@ func (s *binlogSegment) recordPartlyDone(done *gtid.Set, except []catalog.TableN
 
 // dropFailures removes the failed rows for which drop returns true. drop receives a row's transaction and number.
 func (s *binlogSegment) dropFailures(drop func(id gtid.GTID, n int) bool) {
-	maps.DeleteFunc(s.Failed.value, func(position, _ string) bool { return drop(parsePosition(position)) })
+	maps.DeleteFunc(s.Failed.value, func(position, _ string) bool {
+		id, n, _ := poison.ParsePosition(position)
+		return drop(id, n)
+	})
 	s.Failed.encoded = nil
 	if len(s.Failed.value) == 0 {
 		s.Failed.value = nil
 	}
-}
-
-// parsePosition splits the position of a binlog row, "GTID#n", into its transaction and its row number. id is zero if
-// the position contains no GTID.
-func parsePosition(position string) (id gtid.GTID, n int) {
-	i := strings.LastIndexByte(position, '#')
-	id, _ = gtid.Parse(position[:max(i, 0)])
-	n, _ = strconv.Atoi(position[i+1:])
-	return id, n
 }
 
 // begunRows returns how many rows of transaction id were published according to begun, or 0 if begun does not list it.

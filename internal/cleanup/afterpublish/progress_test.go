@@ -13,6 +13,7 @@ import (
 	"outbox-relay/internal/cleanup"
 	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/poison"
 	"outbox-relay/internal/table/outbox"
 )
 
@@ -45,9 +46,10 @@ func expectOutcomes(t *testing.T, m *Marker, rows string) {
 	t.Helper()
 	for entry := range strings.FieldsSeq(rows) {
 		position, want, _ := strings.Cut(entry, "=")
+		id, n, _ := poison.ParsePosition(server + position)
 		var got []string
 		for _, s := range m.progress.Segments {
-			if failure, due := s.rowOutcome(parsePosition(server + position)); due {
+			if failure, due := s.rowOutcome(id, n); due {
 				got = append(got, cmp.Or(failure, "published"))
 			}
 		}

@@ -7,6 +7,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/poison"
 )
 
 // This file lets the marker keep track of any number of failed rows, as long as their failure can be reproduced. The
@@ -51,8 +52,8 @@ func (m *Marker) leaveUnlisted(position string) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
-	id, _ := parsePosition(position)
-	if m.o.Evident == nil || id == (gtid.GTID{}) || m.progress.countFailures() < maxListedReproducible {
+	id, _, logged := poison.ParsePosition(position)
+	if m.o.Evident == nil || !logged || m.progress.countFailures() < maxListedReproducible {
 		return false
 	}
 

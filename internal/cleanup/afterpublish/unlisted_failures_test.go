@@ -6,6 +6,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/poison"
 )
 
 // Every third transaction fails under a skip, while the position stays at the first.
@@ -52,7 +53,7 @@ func TestEvidentFailuresDoNotOverflow(t *testing.T) {
 		f := follower{followerCursor: &followerCursor{segment: m.progress.openSegment()}, m: m}
 		var got []string
 		for _, position := range []string{"3#0", "4#0", "299997#0", "299998#0", "299999#0"} {
-			id, _ := parsePosition(server + position)
+			id, _, _ := poison.ParsePosition(server + position)
 			switch failure, due, _ := f.rowOutcome(&binlog.Transaction{GTID: id}); {
 			case !due:
 				got = append(got, "untouched")

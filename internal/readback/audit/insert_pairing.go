@@ -39,7 +39,7 @@ func (p *pass) rowHash(row *outboxread.Row) uint64 {
 	id := p.withCompositeID(row).ID
 	// An INSERT into a table without an id or a key has only its binlog position to identify it.
 	if len(id) == 0 {
-		id = []byte(positionOf(row))
+		id = []byte(row.FullPosition())
 	}
 	return p.tableHash ^ maphash.Bytes(rowSeed, id)
 }

@@ -80,7 +80,7 @@ func (p *pass) readBinlog(ctx context.Context) (err error) {
 		p.recordUnreadBinlog(l.Detail)
 	}
 	err = p.tail.ReadThrough(p.position, func(row *outboxread.Row) error {
-		if len(skipped) > 0 && skipped[positionOf(row)] {
+		if len(skipped) > 0 && skipped[row.FullPosition()] {
 			p.skipped[p.idOf(row)] = true
 		}
 		return p.addRow(row)

@@ -3,7 +3,6 @@ package audit
 import (
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 
 	"outbox-relay/internal/mysql/catalog"
@@ -84,13 +83,7 @@ func (p *pass) idOf(row *outboxread.Row) rowID {
 	row = p.withCompositeID(row)
 	table := router.TableName(p.reader.TableOf(row))
 	if len(row.ID) == 0 {
-		return rowID{table.String(), positionOf(row)}
+		return rowID{table.String(), row.FullPosition()}
 	}
 	return rowID{table.String(), string(row.ID)}
-}
-
-// positionOf returns the position of a binlog row as "GTID#row number", the form in which the relay reports skipped
-// rows.
-func positionOf(row *outboxread.Row) string {
-	return string(row.Position) + "#" + strconv.Itoa(row.Number)
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 
 	"outbox-relay/binlog/event"
@@ -135,7 +134,7 @@ func (t *tableIDs) has(row *Row) bool {
 
 	// A row without an id is listed by its position in the binlog, as GTID#N, where N is the row's number in its
 	// transaction.
-	return row.FromBinlog && t.IDs.Has(loss.ID(string(row.Position)+"#"+strconv.Itoa(row.Number)))
+	return row.FromBinlog && t.IDs.Has(loss.ID(row.FullPosition()))
 }
 
 // keyColumns returns the names of the columns that make up an id. The name "" stands for the default: the column named

@@ -16,6 +16,7 @@ import (
 	"encoding/json"
 	"errors"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -180,6 +181,9 @@ type Row struct {
 
 	publishedAt *timeColumn // the column in which marking stores the time; nil if there is none
 }
+
+// FullPosition returns Position with the row's number, such as "uuid:413#0". The relay reports rows in this form.
+func (r *Row) FullPosition() string { return string(r.Position) + "#" + strconv.Itoa(r.Number) }
 
 // TableOf returns the name under which a row's table is listed in r.Tables. That can differ from the name in a row from
 // the binlog, because the table may have been renamed, and because such a row spells the name as its rule does. If

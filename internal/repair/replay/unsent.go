@@ -1,7 +1,6 @@
 package replay
 
 import (
-	"strconv"
 	"strings"
 	"sync"
 
@@ -68,7 +67,7 @@ func nameOf(row *outboxread.Row) rowName {
 	if named, ok := rowid.Of("", row.Table.Columns, row.Cells); ok {
 		return rowName(named.IDs.String() + " " + loss.ID(named.Key...))
 	}
-	return rowName(loss.ID(string(row.Position) + "#" + strconv.Itoa(row.Number)))
+	return rowName(loss.ID(row.FullPosition()))
 }
 
 // unsentCollector groups the rows that could not be published. Its method add is safe for concurrent use, because
