@@ -10,6 +10,7 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/app/edit"
 	"outbox-relay/internal/readback/outboxread"
+	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/support/timearg"
 )
 
@@ -44,10 +45,10 @@ func (e *checkpointEdit) findRewind(ctx context.Context) (err error) {
 
 // rewindEffects says what the new position means in time.
 func (e *checkpointEdit) rewindEffects() []string {
-	lines := []string{"the next run publishes the rows committed since " + e.since.UTC().Format(time.RFC3339) +
+	lines := []string{"the next run publishes the rows committed since " + quote.UTC(e.since) +
 		", and maybe a few earlier ones"}
 	if oldest := e.rewind.Oldest; oldest.After(e.since) {
-		lines = append(lines, "warning: the binlog begins at "+oldest.UTC().Format(time.RFC3339)+
+		lines = append(lines, "warning: the binlog begins at "+quote.UTC(oldest)+
 			", so all of it is read; earlier rows, such as those of a restored backup, are not in it")
 	}
 	return lines

@@ -12,6 +12,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/support/quote"
 )
 
 const (
@@ -129,7 +130,7 @@ func (h *health) status() binlog.Status {
 	s.LastError = cmp.Or(s.LastError, h.writeErr)
 	if h.writeErr != nil && time.Since(h.writeSince) > writePatience {
 		unmarked := problem.From(problem.SourceStale, h.writeErr).
-			After(fmt.Sprintf("rows cannot be marked since %s: ", h.writeSince.UTC().Format(time.RFC3339)))
+			After(fmt.Sprintf("rows cannot be marked since %s: ", quote.UTC(h.writeSince)))
 		s.Stale = &unmarked
 	}
 	return s

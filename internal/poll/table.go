@@ -12,6 +12,7 @@ import (
 	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/table/rowscan"
 	"outbox-relay/router"
 )
@@ -220,7 +221,7 @@ func (t *table) blockedReason() string {
 	case t.blockedBy != "" && time.Since(t.blockedSince) > blockedLimit:
 		return fmt.Sprintf("row %s of %s has been locked or leased elsewhere, or unreadable, since %s, "+
 			"so later rows with its key are waiting; stop the other worker or transaction, and check poll.time_zone",
-			t.blockedBy, t.name, t.blockedSince.UTC().Format(time.RFC3339))
+			t.blockedBy, t.name, quote.UTC(t.blockedSince))
 	}
 	return ""
 }

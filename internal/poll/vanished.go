@@ -10,6 +10,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
 	"outbox-relay/internal/mysql/catalog"
+	"outbox-relay/internal/support/quote"
 	"outbox-relay/router"
 )
 
@@ -39,7 +40,7 @@ func (v *Vanished) String() string {
 		what = fmt.Sprintf("rows of %s were deleted within seconds of their insert", v.Table)
 	}
 	return fmt.Sprintf("%s, and polling never sees such rows (the binlog has at least %d, the last at %s)",
-		what, v.Rows, v.At.UTC().Format(time.RFC3339))
+		what, v.Rows, quote.UTC(v.At))
 }
 
 // VanishedSearch finds vanished rows in the binlog. It matches each DELETE with an INSERT by primary key, so a

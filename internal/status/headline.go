@@ -3,7 +3,6 @@ package status
 import (
 	"slices"
 	"strings"
-	"time"
 
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/quote"
@@ -126,7 +125,7 @@ func RoleText(s *Status) string {
 	if s.LeaseExpiredAt.IsZero() {
 		return string(s.Role)
 	}
-	return "was active until its leader lease expired at " + s.LeaseExpiredAt.UTC().Format(time.RFC3339)
+	return "was active until its leader lease expired at " + quote.UTC(s.LeaseExpiredAt)
 }
 
 // WaitsForKafka reports whether a record has been in flight for longer than is normal. A healthy relay under load

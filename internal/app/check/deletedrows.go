@@ -14,6 +14,7 @@ import (
 	"outbox-relay/internal/poll"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/checks"
+	"outbox-relay/internal/support/quote"
 )
 
 // snapshotLookBack exceeds the time for which MySQL keeps binlogs by default.
@@ -47,7 +48,7 @@ func checkDeletedBeforeSnapshot(
 
 	what := fmt.Sprintf("the snapshot cannot see the rows that were deleted from %s (the binlog has at least %d, "+
 		"the last at %s); the relay will report a possible loss unless Kafka has them",
-		found.Table, found.Rows, found.At.UTC().Format(time.RFC3339))
+		found.Table, found.Rows, quote.UTC(found.At))
 	way := "if no other publisher has sent those rows, run outbox-relay fix after the snapshot, which publishes them " +
 		"after the newer rows"
 	if stored == nil {

@@ -15,6 +15,7 @@ import (
 	"outbox-relay/internal/poll"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/checks"
+	"outbox-relay/internal/support/quote"
 	"outbox-relay/router"
 )
 
@@ -94,7 +95,7 @@ func searchBinlog(
 ) (oldest bool, _ error) {
 	log := slog.New(slog.DiscardHandler)
 	cfg = setup.ForDryRun(cfg)
-	start, err := setup.PositionAt(ctx, cfg, from.UTC().Format(time.RFC3339), log)
+	start, err := setup.PositionAt(ctx, cfg, quote.UTC(from), log)
 	if halt, ok := errors.AsType[*binlog.SourceError](err); ok && halt.Reason == binlog.ReasonPurged {
 		oldest = true
 		start, err = setup.PositionAt(ctx, cfg, config.StartEarliest, log)

@@ -19,6 +19,7 @@ import (
 	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/internal/mysql/primary"
 	"outbox-relay/internal/readback/outboxread"
+	"outbox-relay/internal/support/quote"
 	"outbox-relay/router"
 )
 
@@ -144,7 +145,7 @@ func WithBinlog(tables *outboxread.Reader, cfg config.Config) *outboxread.Reader
 			defer cancel()
 			start := config.StartEarliest
 			if !t.IsZero() {
-				start = t.UTC().Format(time.RFC3339)
+				start = quote.UTC(t)
 			}
 			set, err := setup.PositionAt(ctx, &cfg, start, log)
 			halt, ok := errors.AsType[*binlog.SourceError](err)

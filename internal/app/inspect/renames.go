@@ -19,6 +19,7 @@ import (
 	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/readback/audit"
 	"outbox-relay/internal/support/backoff"
+	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/router"
 )
@@ -248,7 +249,7 @@ func (names NewNames) Follow(
 			c.Audit = audit.Rename(c.Audit, t.From, t.To, t.Unread)
 		}
 		log.Info("continuing a renamed table", "from", t.From.String(), "to", t.To.String(),
-			"renamed_at", time.UnixMicro(t.Micros).UTC().Format(time.RFC3339))
+			"renamed_at", quote.UTC(time.UnixMicro(t.Micros)))
 	}
 	return nil
 }

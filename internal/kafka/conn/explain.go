@@ -21,6 +21,7 @@ import (
 
 	"outbox-relay/internal/kafka/kerberos"
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/support/redact"
 	"outbox-relay/internal/support/tlsfault"
 )
@@ -321,7 +322,7 @@ func (l *Link) encrypted() bool {
 // expiry reports whether the token that was used says itself that it has expired.
 func (l *Link) expiry(now time.Time) string {
 	if at, ok := TokenExpiry(l.password); ok && at.Before(now) {
-		return ", which has expired at " + at.UTC().Format(time.RFC3339)
+		return ", which has expired at " + quote.UTC(at)
 	}
 	return ""
 }

@@ -4,12 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 
 	"outbox-relay/internal/kafka/admin"
 	"outbox-relay/internal/kafka/kafkaread"
 	"outbox-relay/internal/poison"
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/support/quote"
 )
 
 // This file adds the steps that an operator should take to the publisher's rejections and stalls. The commands in those
@@ -49,7 +49,7 @@ func (s *settings) stallProblem(stall Stall, brokers int) problem.Problem {
 
 	p := s.stallCause(stall, brokers).After("topic " + where + " ")
 	if !stall.Since.IsZero() {
-		p = p.After("stalled since " + stall.Since.UTC().Format(time.RFC3339) + ": ")
+		p = p.After("stalled since " + quote.UTC(stall.Since) + ": ")
 	}
 	p.Reason, p.Topic, p.Since = stall.Reason, stall.Topic, stall.Since.UTC()
 	if stall.Reason == StallPoison {

@@ -62,7 +62,7 @@ func (p *Progress) String() string {
 		parts = append(parts, fmt.Sprintf("%d so far", count))
 	}
 	if micros := p.commitMicros.Load(); micros > 0 {
-		parts = append(parts, "at "+time.UnixMicro(micros).UTC().Format(time.RFC3339))
+		parts = append(parts, "at "+quote.UTC(time.UnixMicro(micros)))
 	}
 	if t := p.Table.Progress(); t.Total > 0 {
 		parts = append(parts, quote.Examined(t.Examined, t.Total, t.Left))

@@ -189,7 +189,7 @@ func (src *rowSource) warnIfOlderThanBinlog(row *entry, recordMillis int64) {
 // warnBinlogTooShort warns that the binlog begins after --since.
 func (src *rowSource) warnBinlogTooShort() {
 	src.caveats.markDeletedUnchecked("%v, so rows that were deleted before %s are not checked; use a later --since%s",
-		outboxread.ErrPurged, formatTime(src.binlogOldest), src.fromTableAdvice())
+		outboxread.ErrPurged, quote.UTC(src.binlogOldest), src.fromTableAdvice())
 }
 
 // warnBinlogUnreadable records and warns that a part of the binlog cannot be read.
@@ -198,8 +198,6 @@ func (src *rowSource) warnBinlogUnreadable(cause string) {
 	src.caveats.markIncomplete("only some of the deleted rows were checked: %s; try a later --since%s",
 		cause, src.fromTableAdvice())
 }
-
-func formatTime(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
 // describeCoverage returns Report.Covered: one line for each group of tables, and one for the binlog.
 func (src *rowSource) describeCoverage() (lines []string) {
@@ -219,9 +217,9 @@ func (src *rowSource) describeCoverage() (lines []string) {
 	switch {
 	case !src.binlogReadFrom.IsZero() && len(lines) == 0:
 		lines = append(lines,
-			"the binlog since "+formatTime(src.binlogReadFrom)+", including deleted rows; no table was read")
+			"the binlog since "+quote.UTC(src.binlogReadFrom)+", including deleted rows; no table was read")
 	case !src.binlogReadFrom.IsZero():
-		lines = append(lines, "the binlog since "+formatTime(src.binlogReadFrom)+", including deleted rows")
+		lines = append(lines, "the binlog since "+quote.UTC(src.binlogReadFrom)+", including deleted rows")
 	case q.Partition == "":
 		lines = append(lines, "no deleted rows, because the binlog was not read")
 	}
@@ -248,10 +246,10 @@ func (src *rowSource) describeSelection(dating outboxread.TimeSource) string {
 	default:
 		parts = append(parts, "with "+dating.Column)
 		if !s.Since.IsZero() {
-			parts = append(parts, "since "+formatTime(s.Since))
+			parts = append(parts, "since "+quote.UTC(s.Since))
 		}
 		if !s.Until.IsZero() {
-			parts = append(parts, "before "+formatTime(s.Until))
+			parts = append(parts, "before "+quote.UTC(s.Until))
 		}
 		if dating.AssumedZone != "" {
 			parts = append(parts, "in the server's time zone ("+dating.AssumedZone+") or any other")

@@ -8,6 +8,7 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/internal/readback/outboxread"
+	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/table/rulehistory"
 )
 
@@ -166,7 +167,8 @@ func (v *Verifier) traceRows(ctx context.Context, q Request) (*Trace, error) {
 	// A trace by another column than the id (IDColumn) can match further rows that were deleted. Warn if it has found
 	// rows, but the binlog begins later than the requested range.
 	if since := report.BinlogSince; len(read) > 0 && q.IDColumn != "" && since.After(q.Since) {
-		trace.Notes = append(trace.Notes, "deleted rows are shown only since "+formatTime(since)+", when the binlog begins")
+		trace.Notes = append(trace.Notes,
+			"deleted rows are shown only since "+quote.UTC(since)+", when the binlog begins")
 	}
 
 	// An id names one row, so the searches that were left out do not matter once that row is found. For a key, the binlog

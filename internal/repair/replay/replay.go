@@ -16,7 +16,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"time"
 
 	"golang.org/x/time/rate"
 
@@ -30,6 +29,7 @@ import (
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/repair/poisonread"
+	"outbox-relay/internal/support/quote"
 	"outbox-relay/router"
 )
 
@@ -282,12 +282,12 @@ func (r *Replayer) checkBinlogCoversRange(ctx context.Context, q Request, plan *
 	}
 
 	if q.Since.IsZero() {
-		plan.warn("rows from before the binlog are left out: it begins at " + begin.UTC().Format(time.RFC3339))
+		plan.warn("rows from before the binlog are left out: it begins at " + quote.UTC(begin))
 		return nil
 	}
 
 	r.Progress.Begin("looking for rows that are older than the binlog")
-	text := "it begins at " + begin.UTC().Format(time.RFC3339)
+	text := "it begins at " + quote.UTC(begin)
 	switch older, err := r.Rows.HasRowOlderThanBinlog(ctx, q.Selection, begin); {
 	case err != nil:
 		return err
