@@ -96,7 +96,7 @@ type Entry struct {
 type orderKey struct{ topic, key string }
 
 // IsParked reports whether the row became a dead letter only because an earlier row with its key is a dead letter.
-func (e *Entry) IsParked() bool { return e.Reason == publisher.ReasonParked }
+func (e *Entry) IsParked() bool { return e.Reason == poison.ReasonParked }
 
 // String describes the dead letter in one line that is safe to print on a terminal.
 func (e *Entry) String() string {

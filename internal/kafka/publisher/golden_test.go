@@ -41,7 +41,7 @@ func TestStatusGolden(t *testing.T) {
 			},
 			{"The timestamp is too old", "invalid_timestamp", 412, sarama.ErrInvalidTimestamp},
 			{"The broker finds the record invalid", "refused", 412, sarama.ErrInvalidRecord},
-			{"Too many keys are parked", ReasonParked, 412, ErrParkedKeys},
+			{"Too many keys are parked", poison.ReasonParked, 412, ErrParkedKeys},
 		} {
 			s.Sample(c.title, func(tr *golden.Trouble) { tr.Poison = rejection(advisor, c.reason, c.size, c.err) })
 		}

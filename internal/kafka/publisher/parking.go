@@ -10,12 +10,13 @@ import (
 
 	"github.com/IBM/sarama"
 
+	"outbox-relay/internal/poison"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/router"
 )
 
 // Parking keeps the order of keys that have dead letters. Until a key's dead letters are redriven, its later records go
-// to Hooks.Judge with [ReasonParked], and their dead letters follow the earlier ones.
+// to Hooks.Judge with [poison.ReasonParked], and their dead letters follow the earlier ones.
 //
 // The parked keys are those of the dead letters after the offset that [Letters.Done] stored. There is no other state,
 // so parking survives a restart.
@@ -413,7 +414,7 @@ func (k *parking) load(ctx context.Context) error {
 		case errors.Is(err, ErrParkedKeys):
 			// Without all parked keys, no record that can be parked is safe to send. loaded stays false, so they all wait.
 			k.p.opts.Poisoned(k.p.opts.poisonOf(&PoisonError{
-				Reason: ReasonParked, Topic: topic, Partition: router.AnyPartition,
+				Reason: poison.ReasonParked, Topic: topic, Partition: router.AnyPartition,
 				Err: fmt.Errorf("%w: the topic has dead letters for more than %d keys", ErrParkedKeys, k.opts.Limit),
 			}))
 			<-ctx.Done()

@@ -363,7 +363,7 @@ func TestParkedRecordsMayBePublishedToTheirOwnTopic(t *testing.T) {
 		parks(dead, 10)(o)
 		judge := o.Judge
 		o.Judge = func(e *poison.Poison, r *router.Record) (*router.Record, bool) {
-			if e.Reason == publisher.ReasonParked {
+			if e.Reason == poison.ReasonParked {
 				r.Headers = nil
 				return r, false
 			}

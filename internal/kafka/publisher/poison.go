@@ -3,6 +3,7 @@ package publisher
 import (
 	"fmt"
 
+	"outbox-relay/internal/poison"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/router"
 )
@@ -12,7 +13,7 @@ const (
 	// ReasonInvalidTopic: a producer cannot write to a topic of this name.
 	ReasonInvalidTopic = "invalid_topic"
 	// ReasonTooLarge: alone and compressed, the record exceeds its topic's limit or Options.MaxRequestSize.
-	ReasonTooLarge = "too_large"
+	ReasonTooLarge = string(poison.TooLarge)
 	// ReasonInvalidTimestamp: the timestamp is negative, beyond the year 2262 or outside the bounds of its topic.
 	ReasonInvalidTimestamp = "invalid_timestamp"
 	// ReasonInvalidPartition: the record names a partition that its topic does not have.
@@ -21,14 +22,12 @@ const (
 	ReasonNullKey = "null_key"
 	// ReasonRefused: a broker rejected the record as invalid.
 	ReasonRefused = "refused"
-	// ReasonParked: the record is valid, but an earlier one of its key is a dead letter. See [Parking].
-	ReasonParked = "parked"
 )
 
 // PoisonError describes a record that Kafka can never accept. It shares no memory with the record, and holds no key,
 // value or header other than the id and position. Callers and hooks receive it as the cause inside a [poison.Poison].
 type PoisonError struct {
-	// Reason is one of the constants above.
+	// Reason is one of the constants above, or [poison.ReasonParked].
 	Reason string
 	// Topic and Partition are the destination. Partition is -1 if none was chosen yet.
 	Topic     string

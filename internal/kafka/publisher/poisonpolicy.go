@@ -135,7 +135,7 @@ func (p *Publisher) schedulePoisonLocked(part *partition) {
 	if p.opts.Judge != nil {
 		e := b.first()
 		if b.parked { // the batch may have several records, and its own error is only a placeholder
-			head.err = p.poisonOfEntryLocked(e, part.topic.name, part.index, ReasonParked, errParked)
+			head.err = p.poisonOfEntryLocked(e, part.topic.name, part.index, poison.ReasonParked, errParked)
 		}
 		head.rec = e.record(part.topic.name, p.origins[e.origin()])
 	}

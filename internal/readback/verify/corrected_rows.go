@@ -10,8 +10,8 @@ import (
 	"github.com/IBM/sarama"
 
 	"outbox-relay/internal/deadletter"
-	"outbox-relay/internal/kafka/publisher"
 	"outbox-relay/internal/kafka/republish"
+	"outbox-relay/internal/poison"
 	"outbox-relay/router"
 )
 
@@ -83,7 +83,7 @@ func (j *joiner) finishRow(e *entry, status Status, detail string) error {
 	row.status, row.detail = status, detail
 	// correctionWasPublished says more than deadLetterIsRepaired: the published version differs from the INSERT. That is
 	// not true of a parked row, which was not poison itself and so was published without being corrected.
-	row.joined |= factIf(correctionWasPublished, row.deadLetterIsRepaired && deadLetter.reason != publisher.ReasonParked)
+	row.joined |= factIf(correctionWasPublished, row.deadLetterIsRepaired && deadLetter.reason != poison.ReasonParked)
 	j.deletedPoisonRows = append(j.deletedPoisonRows, row)
 	return nil
 }

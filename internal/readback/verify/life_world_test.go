@@ -233,10 +233,10 @@ func (w *world) runRelay() {
 		case rec.Topic == missingTopic:
 			row.stalled, row.unordered = true, true
 			continue
-		case !row.skippedByHand && w.passes(row, publisher.ReasonTooLarge):
+		case !row.skippedByHand && w.passes(row, poison.TooLarge):
 			continue
 		case w.isParked(rec):
-			reason = publisher.ReasonParked
+			reason = poison.ReasonParked
 		case w.produce(rec):
 			continue
 		}

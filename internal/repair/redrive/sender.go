@@ -214,11 +214,6 @@ func (s *kafkaSender) abortSend(cause error) {
 	s.abort(cause)
 }
 
-// refusalOf converts the sink's error for a poison record to a deadletter.RefusedError. It prefers the publisher's own
-// error, if there is one.
-func refusalOf(bad *poison.Poison) error {
-	if cause, ok := errors.AsType[*publisher.PoisonError](bad); ok {
-		return &deadletter.RefusedError{Err: cause}
-	}
-	return &deadletter.RefusedError{Err: bad}
-}
+// refusalOf converts the sink's error for a poison record to a deadletter.RefusedError. A redrive never calls Refuse,
+// so the cause in bad is always the publisher's own error.
+func refusalOf(bad *poison.Poison) error { return &deadletter.RefusedError{Err: bad.Err} }
