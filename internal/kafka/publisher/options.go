@@ -73,8 +73,8 @@ type Options struct {
 	CreateTopics CreateTopics
 	// Observer, if not nil, learns where and when the records with a Trace arrive.
 	Observer Observer
-	// Coordinator is required by [NewTransactional], and must be nil for [New]. The caller must have fenced the
-	// transactional.id, and nothing else may use it during Run.
+	// Coordinator is only for [NewTransactional], which requires it. The caller must have fenced the transactional.id,
+	// and nothing else may use it during Run.
 	Coordinator *txn.Coordinator
 	// Cluster, if not nil, is the cluster of earlier publishers; otherwise the first broker decides. With a Coordinator
 	// it is the Coordinator's. Run ends with a [*FatalError] if Brokers come to lead to another cluster.
@@ -123,7 +123,6 @@ type settings struct {
 
 // clientSettings validates the options for a caller that connects but does not publish.
 func (o Options) clientSettings() (*settings, error) {
-	o.Parking = nil // it would require Judge; a publisher that parks keys reads its dead letters with its own options
 	return o.settings(sink.Hooks{Acked: func([]uint64) {}, Poisoned: func(*poison.Poison) {}})
 }
 
@@ -143,9 +142,6 @@ func (o Options) settings(hooks sink.Hooks) (*settings, error) {
 	}
 	if s.Acked == nil || s.Poisoned == nil {
 		invalid("Acked and Poisoned are required")
-	}
-	if k := o.Parking; k != nil && (k.Topic == nil || k.Of == nil || k.Group == "" || k.Limit < 1 || s.Judge == nil) {
-		invalid("Parking needs Topic, Of, Group, a positive Limit and Judge")
 	}
 
 	s.applyDefaults()

@@ -2,7 +2,6 @@ package publisher
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"runtime"
 	"sync"
@@ -127,13 +126,6 @@ type gatheringPartition struct {
 // I/O and starts nothing. The hooks Acked and Poisoned are required, and the others may be nil. Calls of Acked
 // never overlap.
 func New(o Options, hooks sink.Hooks) (*Publisher, error) {
-	if o.Coordinator != nil {
-		return nil, errors.New("kafka: options with a Coordinator need NewTransactional")
-	}
-	return newPublisher(o, hooks)
-}
-
-func newPublisher(o Options, hooks sink.Hooks) (*Publisher, error) {
 	s, err := o.settings(hooks)
 	if err != nil {
 		return nil, err

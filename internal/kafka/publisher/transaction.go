@@ -59,10 +59,7 @@ var _ sink.Transactional = (*Transactional)(nil)
 // NewTransactional is like [New]. o.Coordinator must come from the session's [kafkastore.Store], and name and topic
 // are that store's relay name and checkpoint topic.
 func NewTransactional(o Options, hooks sink.Hooks, name, topic string) (*Transactional, error) {
-	if o.Coordinator == nil || name == "" || topic == "" {
-		return nil, errors.New("kafka: transactions need a Coordinator, a relay name and a checkpoint topic")
-	}
-	p, err := newPublisher(o, hooks)
+	p, err := New(o, hooks)
 	if err != nil {
 		return nil, err
 	}
