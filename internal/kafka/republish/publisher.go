@@ -21,12 +21,10 @@ import (
 // ackTimeout is how long Kafka may acknowledge nothing while records are waiting.
 const ackTimeout = 30 * time.Second
 
-// Publisher publishes marked records, in order per key and outside any transaction. It stops at the first record that
-// Kafka rejects, unless SkipsRejected is set. One goroutine uses it.
+// Publisher publishes marked records, in order per key and outside any transaction. It skips a record that Kafka
+// rejects; see Rejected. One goroutine uses it.
 type Publisher struct {
-	// SkipsRejected may be set before the first record.
-	SkipsRejected bool
-	// OnSkip, if set then too, sees each skipped record. Its calls may overlap.
+	// OnSkip, if set before the first record, sees each skipped record. Its calls may overlap.
 	OnSkip func(*poison.Poison, *router.Record)
 
 	ctx     context.Context
@@ -46,7 +44,7 @@ func StartPublisher(ctx context.Context, o publisher.Options) (_ *Publisher, err
 	p := &Publisher{mark: markAt(time.Now())}
 	p.sink, err = publisher.New(o, sink.Hooks{
 		Acked:    func(seqs []uint64) { p.acked.Add(int64(len(seqs))) },
-		Judge:    func(bad *poison.Poison, rec *router.Record) (*router.Record, bool) { return nil, p.skip(bad, rec) },
+		Judge:    p.skip,
 		Poisoned: func(bad *poison.Poison) { p.stop(bad) },
 	})
 	if err != nil {
@@ -58,16 +56,14 @@ func StartPublisher(ctx context.Context, o publisher.Options) (_ *Publisher, err
 	return p, nil
 }
 
-// skip reports whether a rejected record is left out.
-func (p *Publisher) skip(bad *poison.Poison, rec *router.Record) bool {
-	if p.SkipsRejected {
-		p.first.CompareAndSwap(nil, bad)
-		p.skipped.Add(1)
-	}
+// skip counts a rejected record, and tells the sink to drop it.
+func (p *Publisher) skip(bad *poison.Poison, rec *router.Record) (instead *router.Record, drop bool) {
+	p.first.CompareAndSwap(nil, bad)
+	p.skipped.Add(1)
 	if p.OnSkip != nil {
 		p.OnSkip(bad, rec)
 	}
-	return p.SkipsRejected
+	return nil, true
 }
 
 // Rejected returns why the first record was skipped, or nil.
@@ -111,7 +107,8 @@ func (p *Publisher) Publish(rec *router.Record) error {
 	marked := *rec
 	marked.Headers = p.headers
 	err := p.sink.Publish(p.ctx, &marked, uint64(p.sent+1))
-	if bad, ok := errors.AsType[*poison.Poison](err); ok && p.skip(bad, rec) {
+	if bad, ok := errors.AsType[*poison.Poison](err); ok {
+		p.skip(bad, rec)
 		err = nil
 		p.acked.Add(1)
 	}

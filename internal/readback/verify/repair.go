@@ -116,9 +116,9 @@ func (r *Report) RepairFrom(ctx, drainCtx context.Context, rows RowReaders,
 		return 0, err
 	}
 	defer publisher.Close()
-	// With SkipsRejected, a record that Kafka rejects causes no error in Publish or Drain. Such a record counts in Sent
-	// but not in Acked, and Rejected returns the first rejection from then on.
-	guard.publisher, publisher.SkipsRejected = publisher, true
+	// A record that Kafka rejects causes no error in Publish or Drain. Such a record counts in Sent but not in Acked,
+	// and Rejected returns the first rejection from then on.
+	guard.publisher = publisher
 
 	// A row may be marked only after Kafka has acknowledged its record. markSent therefore waits for all sent records. If
 	// Kafka has rejected any record, no further rows are marked, since the queue may include the rejected row.

@@ -210,8 +210,7 @@ func (r *Replayer) Run(ctx context.Context, q Request) (Result, error) {
 	if err != nil {
 		return Result{}, err
 	}
-	// Keep publishing after Kafka has rejected a record, and list that record's row as unsent.
-	pub.SkipsRejected = true
+	// The publisher continues after Kafka has rejected a record. List that record's row as unsent.
 	pub.OnSkip = func(bad *poison.Poison, rec *router.Record) {
 		s.unsent.add(rec.Table, rowName(rec.Trace), bad.Reason, bad)
 	}
