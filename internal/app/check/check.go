@@ -161,7 +161,6 @@ func requirements(
 		ContinueDiverged: cfg.Source.OnDivergence == config.PolicyContinue, Origin: setup.OriginOf(cfg),
 		Audit: cfg.Audits(), SampleTopics: runs == once, OneBroker: runs == repeatedly,
 		Polling: polling, DelayColumn: func(t router.TableName) string { return delayColumn(cfg, t) },
-		BindRenamed: inspect.BindRenamed,
 	})
 	if err != nil {
 		return nil, nil, err

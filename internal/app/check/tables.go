@@ -11,6 +11,7 @@ import (
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/table/misfit"
+	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/router"
 )
 
@@ -50,7 +51,7 @@ func Misfits(ctx context.Context, cfg *config.Config) (found []problem.Problem, 
 func fitsAfterRenames(ctx context.Context, cfg *config.Config, rules *router.Router, t *event.Table) bool {
 	stored, err := setup.ReadCheckpoint(ctx, cfg)
 	if err == nil {
-		_, err = inspect.BindRenamed(stored, rules, t)
+		_, err = rulehistory.RenamesOf(rulehistory.Decode(stored.RuleHistory)).Bind(rules, t)
 	}
 	return err == nil
 }

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"outbox-relay/binlog"
-	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
@@ -143,11 +142,6 @@ func (p RenamePlan) addUnreadUnwatchedRenamed(
 			p.unread[t.From] = t.To
 		}
 	}
-}
-
-// BindRenamed implements preflight.Options.BindRenamed.
-func BindRenamed(c *checkpoint.Checkpoint, rules *router.Router, t *event.Table) (*router.Binding, error) {
-	return rulehistory.RenamesOf(rulehistory.Decode(c.RuleHistory)).Bind(rules, t)
 }
 
 // mayAwait reports whether a rule can run with the old name. It would halt at a table that differs only in case.

@@ -9,7 +9,6 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"outbox-relay/binlog/event"
 	"outbox-relay/checkpoint"
 	"outbox-relay/checkpoint/kafkastore"
 	"outbox-relay/internal/kafka/publisher"
@@ -65,8 +64,6 @@ type Options struct {
 	Polling func(context.Context) []Item
 	// DelayColumn returns the column with which poll mode would delay a table's rows. It may be nil.
 	DelayColumn func(table router.TableName) string
-	// BindRenamed is Router.Bind with the renames of columns that a checkpoint has recorded. It may be nil.
-	BindRenamed func(*checkpoint.Checkpoint, *router.Router, *event.Table) (*router.Binding, error)
 	// Audit says that the relay also reads the topics.
 	Audit bool
 	// SampleTopics also checks the topics that recent rows name. That reads up to 10,000 rows for each rule.

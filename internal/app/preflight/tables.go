@@ -119,10 +119,10 @@ func (q *source) table(ctx context.Context, rules *router.Router, name router.Ta
 func (q *source) bind(id checks.ID, rules *router.Router, t *event.Table) (*router.Binding, error) {
 	binding, err := rules.Bind(t)
 	missing, ok := errors.AsType[*router.ColumnError](err)
-	if !ok || q.plan.stored == nil || q.plan.BindRenamed == nil {
+	if !ok || q.plan.stored == nil {
 		return binding, err
 	}
-	binding, unfit := q.plan.BindRenamed(q.plan.stored, rules, t)
+	binding, unfit := rulehistory.RenamesOf(rulehistory.Decode(q.plan.stored.RuleHistory)).Bind(rules, t)
 	if unfit != nil {
 		return nil, err
 	}
