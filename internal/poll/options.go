@@ -107,17 +107,7 @@ func (o *Options) listTables(ctx context.Context, c *conn) (names, visible []cat
 	}
 	names = rules.Among(visible, c.FoldCase)
 	return slices.DeleteFunc(names, func(name catalog.TableName) bool {
-		return ignoredByName(routes, &event.Table{Schema: name.Schema, Name: name.Name, FoldCase: c.FoldCase, HasNames: true})
+		t := &event.Table{Schema: name.Schema, Name: name.Name, FoldCase: c.FoldCase, HasNames: true}
+		return outbox.IgnoredByName(routes, t)
 	}), visible, nil
-}
-
-// ignoredByName reports whether the rules ignore all rows of a table because of its name alone. t has no columns, so
-// binding fails if a rule needs a column.
-func ignoredByName(routes *router.Router, t *event.Table) bool {
-	b, err := routes.Bind(t)
-	if err != nil {
-		return false
-	}
-	outcome, _ := routes.Route(b, nil, router.Meta{}, 0, &router.Record{})
-	return outcome == router.Ignored
 }

@@ -67,14 +67,18 @@ func (a *Asker) Visible() ([]string, error) {
 	if err != nil {
 		return nil, a.link.Redact(err)
 	}
-	var names []string
+	return VisibleIn(meta), nil
+}
+
+// VisibleIn is like [Asker.Visible], for a response that lists all topics.
+func VisibleIn(meta *sarama.MetadataResponse) (names []string) {
 	for _, t := range meta.Topics {
 		if !t.IsInternal {
 			names = append(names, t.Name)
 		}
 	}
 	slices.Sort(names)
-	return names, nil
+	return names
 }
 
 // TopicSettings returns the named settings of each topic. The map of a topic is empty if the broker refuses to describe

@@ -2,11 +2,11 @@ package publisher
 
 import (
 	"context"
-	"slices"
 
 	"github.com/IBM/sarama"
 
 	"outbox-relay/internal/kafka/conn"
+	"outbox-relay/internal/kafka/permission"
 )
 
 // ListTopics returns the sorted names of the topics that the user may see, without internal ones. It uses the
@@ -20,14 +20,7 @@ func ListTopics(ctx context.Context, o Options) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	var names []string
-	for _, t := range meta.Topics {
-		if !t.IsInternal {
-			names = append(names, t.Name)
-		}
-	}
-	slices.Sort(names)
-	return names, nil
+	return permission.VisibleIn(meta), nil
 }
 
 // metadata returns the first response from a bootstrap address that lists brokers.

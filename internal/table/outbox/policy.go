@@ -90,7 +90,13 @@ func (r *Rule) Excludes(table catalog.TableName) bool {
 	if err != nil {
 		return false
 	}
-	binding, err := rules.Bind(&event.Table{Schema: table.Schema, Name: table.Name, HasNames: true})
+	return IgnoredByName(rules, &event.Table{Schema: table.Schema, Name: table.Name, HasNames: true})
+}
+
+// IgnoredByName reports whether the rules ignore all rows of a table because of its name alone. t has no columns, so
+// binding fails if a rule needs a column.
+func IgnoredByName(rules *router.Router, t *event.Table) bool {
+	binding, err := rules.Bind(t)
 	if err != nil {
 		return false
 	}
