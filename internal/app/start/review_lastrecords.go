@@ -15,6 +15,7 @@ import (
 	"outbox-relay/internal/app/inspect"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/kafka/kafkaread"
+	"outbox-relay/internal/poison"
 	"outbox-relay/internal/snapshot"
 	"outbox-relay/router"
 )
@@ -97,12 +98,11 @@ func lastRecordOf(m *sarama.ConsumerMessage, idHeaders []string) (r lastRecord, 
 		}
 	}
 
-	transaction, _, _ := strings.Cut(r.position, "#")
-	g, err := gtid.Parse(transaction)
+	g, _, logged := poison.ParsePosition(r.position)
 	switch {
 	case strings.HasPrefix(r.position, snapshot.PositionPrefix):
 		r.anonymous = true
-	case err != nil:
+	case !logged:
 		return r, false
 	default:
 		r.gtid, r.anonymous = g, g.UUID.Kind() == gtid.KindFile // every server has the same offsets

@@ -556,3 +556,15 @@ func releasedThrough(a *Auditor, table catalog.TableName) time.Time {
 	}
 	return a.ReleasedThrough(table)
 }
+
+func TestASkippedRowIsRememberedWhateverItsBinlogIsCalled(t *testing.T) {
+	t.Parallel()
+	for position, want := range map[string]bool{
+		"binlog.000001:154#0": true, "db#1.000001:154#0": true, "snapshot:a.b:7#0": false,
+	} {
+		var skips skippedRows
+		if skips.add(position, time.Now()); skips.positions[position] != want {
+			t.Errorf("%s is remembered: %t", position, !want)
+		}
+	}
+}

@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"outbox-relay/binlog"
+	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/readback/outboxread"
 )
@@ -73,7 +74,7 @@ func (c *passComparison) readBinlogAhead(ctx context.Context) error {
 // without an id counts only if its transaction is in window.Transactions. If that set is nil, no such record counts,
 // and the set stays nil.
 func (c *passComparison) acceptRecordOf(insert *outboxread.Row) {
-	transaction, err := transactionOf(string(insert.Position))
+	transaction, err := gtid.Parse(string(insert.Position))
 	if err == nil && c.window.Transactions != nil {
 		c.window.Transactions.Add(transaction)
 	}

@@ -81,7 +81,7 @@ func (p *pass) trackInsertPairing(row *outboxread.Row) {
 	id := p.rowHash(row)
 	for _, positions := range [...]map[uint64]string{p.recentInserts.newer, p.recentInserts.older} {
 		if position, ok := positions[id]; ok {
-			if transaction, err := transactionOf(position); err == nil {
+			if transaction, err := gtid.Parse(position); err == nil {
 				p.earlierTransactions.Add(transaction)
 			}
 		}

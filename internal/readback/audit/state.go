@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/poison"
 )
 
 // The audit must continue where it left off after a restart or a failover, or the rows in between would never be
@@ -254,18 +255,12 @@ type skippedRows struct {
 	incompleteAt time.Time
 }
 
-// transactionOf returns the GTID in a row's position. It fails if the row was not read from the binlog.
-func transactionOf(position string) (gtid.GTID, error) {
-	name, _, _ := strings.Cut(position, "#")
-	return gtid.Parse(name)
-}
-
 // add records that the relay has skipped the row at position. If the list is full, add marks it as incomplete instead.
 func (skips *skippedRows) add(position string, now time.Time) {
-	switch _, err := transactionOf(position); {
+	switch _, _, logged := poison.ParsePosition(position); {
 	// The row is not from the binlog and needs no entry. A skipped polled row is marked as failed in its table, and the
 	// rows of a snapshot are not new, so they are not audited.
-	case err != nil:
+	case !logged:
 	case len(skips.positions) >= maxSkips:
 		skips.incompleteAt = now
 	case skips.positions == nil:
@@ -280,7 +275,7 @@ func (skips *skippedRows) add(position string, now time.Time) {
 func (skips *skippedRows) dropAudited(position *gtid.Set, began time.Time) {
 	// position is nil in poll mode, where no pass will read these rows from the binlog.
 	maps.DeleteFunc(skips.positions, func(text string, _ bool) bool {
-		id, _ := transactionOf(text)
+		id, _, _ := poison.ParsePosition(text)
 		return position == nil || position.Contains(id)
 	})
 	// The omitted rows were all skipped before the pass began, so the pass has audited them too.

@@ -3,8 +3,8 @@ package fix
 import (
 	"strings"
 
-	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/deadletter"
+	"outbox-relay/internal/poison"
 	"outbox-relay/internal/readback/verify"
 	"outbox-relay/router"
 )
@@ -90,7 +90,7 @@ const (
 // whereas two events can have equal values. For example, e is for row 7 at A:10#0, and the relay has published a row 7
 // from A:25#0. Without idempotency keys, the result is otherRow even if the values are equal.
 func (r *tableRow) match(e, latest *deadletter.Entry) rowMatch {
-	_, logged := transactionOf(e)
+	_, _, logged := poison.ParsePosition(e.Position)
 	hasKeys := r.idempotencyKey != "" && e.IdempotencyKey != ""
 	switch {
 	// If both have an idempotency key, the keys decide.
@@ -117,12 +117,4 @@ func (r *tableRow) match(e, latest *deadletter.Entry) rowMatch {
 		return sameRow
 	}
 	return sameIDOnly
-}
-
-// transactionOf returns the transaction that inserted a dead letter's row. It returns false if the relay read the row
-// from its table, because the dead letter's position is then the row's key instead of a GTID.
-func transactionOf(e *deadletter.Entry) (gtid.GTID, bool) {
-	text, _, _ := strings.Cut(e.Position, "#")
-	transaction, err := gtid.Parse(text)
-	return transaction, err == nil
 }

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"outbox-relay/internal/deadletter"
+	"outbox-relay/internal/poison"
 	"outbox-relay/internal/readback/verify"
 )
 
@@ -169,9 +170,9 @@ func (p *deadLetterPlan) postponeBehindParkedKeys() {
 // mayPrecede reports whether the row of a may have been committed before the row of b. It returns true if the order is
 // unknown.
 func mayPrecede(a, b *deadletter.Entry) bool {
-	first, aLogged := transactionOf(a)
-	second, bLogged := transactionOf(b)
-	// transactionOf returns false for a row that the relay read from its table. If both rows came from the binlog and were
+	first, _, aLogged := poison.ParsePosition(a.Position)
+	second, _, bLogged := poison.ParsePosition(b.Position)
+	// ParsePosition returns false for a row that the relay read from its table. If both rows came from the binlog and were
 	// committed on the same server, their GTIDs give the order.
 	if aLogged && bLogged && first.UUID == second.UUID {
 		return first.Number <= second.Number
