@@ -106,9 +106,9 @@ type Cluster interface {
 
 // Topics are the topics that a relay has written. Only AwaitSurvey blocks.
 type Topics interface {
-	// Names returns those whose names are known.
+	// Names returns the topics whose names are known.
 	Names() []string
-	// Unwritten reports whether a topic is known not to be among them.
+	// Unwritten reports whether a topic is known not to have been written.
 	Unwritten(topic string) bool
 	Forget(topic string)
 	// AwaitSurvey blocks until any topic that was re-created is reported, or until ctx ends.
@@ -141,9 +141,9 @@ type DeadLetters interface {
 
 	// Added is called when a dead letter is about to be published to a topic.
 	Added(topic string)
-	// Reasons returns why their rows were not published.
+	// Reasons returns why the rows of the dead letters were not published.
 	Reasons() []string
-	// MayWait reports whether a row may have one.
+	// MayWait reports whether a row may have a pending dead letter.
 	MayWait(table, id string) bool
 	// OnExpired sets the function that gets the rows of dead letters which Kafka deletes while they wait.
 	OnExpired(note func(...rowlist.Entry))

@@ -18,7 +18,7 @@ type Sink interface {
 	Run(ctx context.Context) error
 	// Publish enqueues a copy of rec; seq comes back with its acknowledgement. It blocks while the in-flight buffer is
 	// full. It returns a *Poison if rec can never be published and no earlier record of its key is waiting. Any other
-	// error is either that of ctx, or means that the sink has ended. After an error, rec is not enqueued.
+	// error means that ctx or the sink has ended. After an error, rec is not enqueued.
 	Publish(ctx context.Context, rec *router.Record, seq uint64) error
 	// Refuse enqueues a copy of a poison record, so that Hooks.Judge sees it after the earlier records of its key
 	// are acknowledged. It blocks like Publish. If there is nothing to wait for, it enqueues nothing and returns p.

@@ -7,7 +7,7 @@ import (
 	"outbox-relay/internal/problem"
 )
 
-// advisedError is an error whose text already includes the advice of its cause, as that of a halt does.
+// advisedError is an error whose text already includes the advice of its cause. A halt is such an error.
 type advisedError interface {
 	error
 	IncludesAdvice()

@@ -70,7 +70,7 @@ type Status struct {
 	Instance string `json:"instance"`
 	Role     Role   `json:"role"`
 	Ready    bool   `json:"ready"`
-	// Version is that of the running program. The HTTP server fills it in.
+	// Version is the running program's version. The HTTP server fills it in.
 	Version string `json:"version,omitempty"`
 	// Problems has everything that needs an operator, each cause once. It is nil, and not empty, while none is known
 	// but Checking is not empty.

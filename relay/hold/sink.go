@@ -73,7 +73,7 @@ const (
 	releaseBatchSize = 64
 )
 
-// noPoison is the argument bad for a record that nothing has rejected.
+// noPoison is what submit gets as its parameter bad if nothing has rejected the record.
 var noPoison *poison.Poison
 
 var (

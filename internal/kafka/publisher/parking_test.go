@@ -317,7 +317,7 @@ func TestNothingThatMayBeParkedIsSentBeforeTheLettersWereRead(t *testing.T) {
 		return errors.Is(s.LastError, sarama.ErrTopicAuthorizationFailed)
 	})
 	if s := h.awaitInFlight(1); s.Records != 1 {
-		t.Errorf("%d records wait, want that of the rule that parks", s.Records)
+		t.Errorf("%d records wait, want only the record whose rule parks its key", s.Records)
 	}
 	fault.Remove()
 	h.drain(time.Minute)

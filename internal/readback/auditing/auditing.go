@@ -33,7 +33,7 @@ type Hooks struct {
 	Updated func() rowlist.List
 	// Save asks for a checkpoint, because State has changed.
 	Save func()
-	// RuleHistory is that of the session's first checkpoint.
+	// RuleHistory is Checkpoint.RuleHistory at the start of the session.
 	RuleHistory string
 	// Renames returns the renames that the session knows. It may be nil.
 	Renames func() rulehistory.Renames

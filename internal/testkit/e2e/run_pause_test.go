@@ -58,7 +58,7 @@ func TestRowsOfAPauseArePublishedAfterIt(t *testing.T) {
 			r.Kill()
 			r = start(t, s, e2e.RelayOptions{})
 			waitPaused(t, r)
-			waitStatus(t, r, "the lag is that of what was written in the pause", func(st status.Status) bool {
+			waitStatus(t, r, "the lag covers what was written during the pause", func(st status.Status) bool {
 				return st.LagSeconds >= time.Since(written).Seconds()-1
 			})
 			if after, _ := deliveries(t, s); total(after) != total(before) || after["paused"] != 0 {

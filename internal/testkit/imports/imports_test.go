@@ -327,8 +327,8 @@ func objectionsToLibrary(name, imported string) (reasons []string) {
 
 func ofDaemon(name string) bool { return !anyFits(kit, name) && !anyFits(notForProduction, name) }
 
-// floorOf returns the floor of a package, or 0 if it has none. Its own name counts before a pattern, and the pattern of
-// a higher floor before that of a lower one.
+// floorOf returns the floor of a package, or 0 if it has none. An exact name takes precedence over a pattern. If
+// several patterns match, the highest floor wins.
 func floorOf(name string) int {
 	if floor := slices.IndexFunc(floors, func(names []string) bool { return slices.Contains(names, name) }); floor > 0 {
 		return floor
