@@ -92,13 +92,17 @@ func (c *Consumer) waitsBehindAnother(ctx context.Context, id int64, m *Message)
 }
 
 // predecessor returns the id of the last dead letter before id that holds m's key, or sql.ErrNoRows.
+//
+// The query repeats the expression of the generated column record_key_crc instead of naming that column. The server
+// then uses the index by_key if the table has it, and the same query works on a table that has neither.
 func (c *Consumer) predecessor(ctx context.Context, tx *sql.Tx, m *Message, id int64) (int64, error) {
 	for {
 		earlier := Message{ConsumerMessage: new(sarama.ConsumerMessage)}
 		var headers []byte
 		err := tx.QueryRowContext(ctx, `SELECT id, record_value, record_headers FROM inbox_dead_letters
-			WHERE consumer = ? AND topic = ? AND record_key = ? AND id < ? ORDER BY id DESC LIMIT 1`,
-			c.config.Name, m.Topic, m.Key, id).Scan(&id, &earlier.Value, &headers)
+			WHERE consumer = ? AND CRC32(record_key) = ? AND topic = ? AND record_key = ? AND id < ?
+			ORDER BY id DESC LIMIT 1`,
+			c.config.Name, crc32.ChecksumIEEE(m.Key), m.Topic, m.Key, id).Scan(&id, &earlier.Value, &headers)
 		if err != nil {
 			return 0, err
 		}

@@ -22,8 +22,10 @@ CREATE TABLE IF NOT EXISTS inbox_dead_letters (
   record_headers   JSON           NOT NULL, -- [{"Key": base64, "Value": base64}]
   last_error       TEXT           NOT NULL,
   failed_at        DATETIME(6)    NOT NULL, -- UTC
+  record_key_crc   INT UNSIGNED AS (CRC32(record_key)) STORED /*!80023 INVISIBLE */ /*M! INVISIBLE */,
   UNIQUE KEY by_event (consumer, digest),
-  KEY by_consumer (consumer, id)
+  KEY by_consumer (consumer, id),
+  KEY by_key (consumer, record_key_crc, id)
 ) ENGINE=InnoDB DEFAULT CHARSET=utf8mb4;
 
 -- Only Config.Version uses this table.

@@ -41,7 +41,7 @@ type Summary struct {
 	LastError string
 }
 
-// List returns sagas, oldest first. It takes no locks.
+// List returns sagas, oldest first. It takes no locks, and reads at most Limit sagas of each state.
 func (o *Orchestrator) List(ctx context.Context, filter Filter) ([]Summary, error) {
 	if filter.Limit < 0 || filter.Limit > maxListed {
 		return nil, fmt.Errorf("saga: Limit must be 0 to %d, not %d", maxListed, filter.Limit)
@@ -49,13 +49,22 @@ func (o *Orchestrator) List(ctx context.Context, filter Filter) ([]Summary, erro
 	if len(filter.States) == 0 {
 		filter.States = openStates
 	}
-	args := []any{o.config.Name, filter.OlderThan.Microseconds()}
-	for _, state := range filter.States {
+	limit := fmt.Sprint(cmp.Or(filter.Limit, 100))
+
+	// The index by_state orders the sagas by age only within one state. With "state IN (...)", the server would read and
+	// sort every saga of those states, so each state gets its own SELECT, which stops after one page.
+	var pages []string
+	var args []any
+	for _, state := range slices.Compact(slices.Sorted(slices.Values(filter.States))) {
 		if !slices.Contains(sagaStates, state) {
 			return nil, fmt.Errorf("saga: %.40q is not one of the states %v", state, sagaStates)
 		}
-		args = append(args, state)
+		pages = append(pages, `(SELECT saga, correlation_id, state, current_step, reason, created_at FROM saga_instances
+			WHERE saga = ? AND state = ? AND created_at <= UTC_TIMESTAMP(6) - INTERVAL ? MICROSECOND
+			ORDER BY created_at LIMIT `+limit+`)`)
+		args = append(args, o.config.Name, state, filter.OlderThan.Microseconds())
 	}
+
 	var list []Summary
 	err := txn.Query(ctx, o.config.DB, func(row *sql.Rows) error {
 		var s Summary
@@ -69,12 +78,7 @@ func (o *Orchestrator) List(ctx context.Context, filter Filter) ([]Summary, erro
 			(SELECT CAST(f.last_error AS BINARY) FROM saga_steps f WHERE f.saga = i.saga
 				AND f.correlation_id = i.correlation_id AND f.state <> 'PENDING' ORDER BY f.step DESC LIMIT 1),
 			CAST(i.reason AS BINARY)
-		FROM (
-			SELECT saga, correlation_id, state, current_step, reason, created_at FROM saga_instances
-			WHERE saga = ? AND created_at <= UTC_TIMESTAMP(6) - INTERVAL ? MICROSECOND
-				AND state IN (`+strings.Repeat(",?", len(filter.States))[1:]+`)
-			ORDER BY created_at LIMIT `+fmt.Sprint(cmp.Or(filter.Limit, 100))+`
-		) i
+		FROM (SELECT * FROM (`+strings.Join(pages, " UNION ALL ")+`) pages ORDER BY created_at LIMIT `+limit+`) i
 		LEFT JOIN saga_steps s ON s.saga = i.saga AND s.correlation_id = i.correlation_id AND s.step = i.current_step
 		ORDER BY i.created_at`, args...)
 	if err != nil {

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"strconv"
 	"testing"
 	"time"
 
@@ -80,15 +79,6 @@ func (f *fixture) addEnded(n int) {
 	}
 }
 
-// rowsRead returns how many rows and index entries the only connection of db has read.
-func rowsRead(t *testing.T, db *sql.DB) int {
-	n, err := strconv.Atoi(kittest.Query(t, db, `SELECT CAST(SUM(variable_value) AS SIGNED)
-		FROM /*!50700 performance_schema.session_status */ /*M! information_schema.session_status */
-		WHERE variable_name IN ('Handler_read_key', 'Handler_read_next', 'Handler_read_prev', 'Handler_read_rnd_next')`))
-	kittest.Must(t, err)
-	return n
-}
-
 func TestManyEndedSagas(t *testing.T) {
 	t.Parallel()
 	f, ctx := newFixture(t), t.Context()
@@ -98,14 +88,14 @@ func TestManyEndedSagas(t *testing.T) {
 	kittest.Must(t, f.deliver(ctx, f.intercept()))
 	f.intercept()
 
-	f.db.SetMaxOpenConns(1)
-	first, second := rowsRead(t, f.db), rowsRead(t, f.db)
-	counts, countErr := f.OpenCounts(ctx)
-	_, oldestErr := f.Oldest(ctx)
-	_, orphansErr := saga.Orphans(ctx, f.db, time.Minute)
-	read := rowsRead(t, f.db) - second - (second - first)
-	f.db.SetMaxOpenConns(0)
-	kittest.Must(t, errors.Join(countErr, oldestErr, orphansErr))
+	var counts map[saga.State]int64
+	read := kittest.RowsRead(t, f.db, func() {
+		var countErr error
+		counts, countErr = f.OpenCounts(ctx)
+		_, oldestErr := f.Oldest(ctx)
+		_, orphansErr := saga.Orphans(ctx, f.db, time.Minute)
+		kittest.Must(t, errors.Join(countErr, oldestErr, orphansErr))
+	})
 	kittest.Equal(t, fmt.Sprint(counts), "map[COMPENSATING:0 COMPENSATION_FAILED:0 RUNNING:1]")
 	if read > 30 {
 		t.Errorf("the queries of the metrics read %d rows", read)

@@ -11,7 +11,7 @@ CREATE TABLE IF NOT EXISTS saga_instances (
   updated_at     DATETIME(6) NOT NULL,
   PRIMARY KEY (saga, correlation_id),
   KEY by_deadline (saga, deadline),
-  KEY by_state (saga, state)
+  KEY by_state (saga, state, created_at)
 ) ENGINE=InnoDB DEFAULT CHARSET=utf8mb4;
 
 CREATE TABLE IF NOT EXISTS saga_steps (

@@ -23,17 +23,22 @@ import (
 	"outbox-relay/relay/relaytest"
 )
 
-// The release's kit creates and fills the tables. This kit continues with them, without a migration.
+// The release's kit fills the tables, and this kit continues with them, without a migration. Either kit may have
+// created the tables.
 func TestKitTables(t *testing.T) {
 	t.Parallel()
 	for _, released := range since(t, second) { // one by one, because they share a consumer group
-		t.Run(released.name, func(t *testing.T) { testKitTables(t, released) })
+		t.Run(released.name, func(t *testing.T) { testKitTables(t, released, false) })
+		t.Run(released.name+" on new tables", func(t *testing.T) { testKitTables(t, released, true) })
 	}
 }
 
-func testKitTables(t *testing.T, released *build) {
+func testKitTables(t *testing.T, released *build, newTables bool) {
 	m, k := sandbox.SharedMySQL(t), sandbox.SharedKafka(t)
 	name, topic := m.NewDatabase(t), k.NewTopic(t, 1, nil)
+	if newTables {
+		applySchemas(t, current, m.DB(t, name))
+	}
 	for _, key := range []string{"good", "bad"} {
 		produce(t, topic, relaytest.Message{Key: []byte(key), Value: []byte("99"), Headers: []relaytest.Header{
 			{Key: outbox.HeaderID, Value: []byte(key + "-1")}, {Key: outbox.HeaderType, Value: []byte("Placed")},
@@ -85,13 +90,17 @@ func TestTheKitsIntendedBreaks(t *testing.T) {
 func TestKitVersionsAndParkedKeys(t *testing.T) {
 	t.Parallel()
 	for _, released := range since(t, third) { // one by one, because they share a consumer group
-		t.Run(released.name, func(t *testing.T) { testKitVersionsAndParkedKeys(t, released) })
+		t.Run(released.name, func(t *testing.T) { testKitVersionsAndParkedKeys(t, released, false) })
+		t.Run(released.name+" on new tables", func(t *testing.T) { testKitVersionsAndParkedKeys(t, released, true) })
 	}
 }
 
-func testKitVersionsAndParkedKeys(t *testing.T, released *build) {
+func testKitVersionsAndParkedKeys(t *testing.T, released *build, newTables bool) {
 	m, k := sandbox.SharedMySQL(t), sandbox.SharedKafka(t)
 	name, topic := m.NewDatabase(t), k.NewTopic(t, 1, nil)
+	if newTables {
+		applySchemas(t, current, m.DB(t, name))
+	}
 	for _, id := range []string{"good-5", "bad-1", "bad-2"} {
 		key, version, _ := strings.Cut(id, "-")
 		produce(t, topic, relaytest.Message{

@@ -37,6 +37,28 @@ func Reopen(tb testing.TB, db *sql.DB, params, address string) *sql.DB {
 	return other
 }
 
+// RowsRead returns how many rows and index entries the server reads while work uses db. The server counts them for each
+// session, so db is limited to one connection meanwhile.
+func RowsRead(tb testing.TB, db *sql.DB, work func()) int {
+	tb.Helper()
+	db.SetMaxOpenConns(1)
+	defer db.SetMaxOpenConns(0)
+	total := func() (n int) {
+		Must(tb, db.QueryRow(`SELECT CAST(SUM(variable_value) AS SIGNED)
+			FROM /*!50700 performance_schema.session_status */ /*M! information_schema.session_status */
+			WHERE variable_name IN ('Handler_read_key', 'Handler_read_next', 'Handler_read_prev', 'Handler_read_rnd_next')`).
+			Scan(&n))
+		return n
+	}
+
+	session := Query(tb, db, "SELECT CONNECTION_ID()")
+	first, before := total(), total()
+	work()
+	read := total() - before - (before - first) // Reading the counters also counts.
+	Equal(tb, Query(tb, db, "SELECT CONNECTION_ID()"), session)
+	return read
+}
+
 // Counters creates the table counters (id, n), with the rows 1 and 2.
 func Counters(ctx context.Context, db *sql.DB) error {
 	_, err := db.ExecContext(ctx, "CREATE TABLE counters (id INT PRIMARY KEY, n INT NOT NULL DEFAULT 0)")
