@@ -61,6 +61,13 @@ func reservePort() (port, error) {
 	return port{}, fmt.Errorf("no free port between %d and %d", firstPort, lastPort)
 }
 
+// ReservePort returns a free loopback address that no other sandbox takes until the caller calls release. Tests use
+// ReserveAddr instead.
+func ReservePort() (addr string, release func(), err error) {
+	p, err := reservePort()
+	return p.addr(), p.release, err
+}
+
 // portLocks returns the folder of the ports' lock files. While servers are off, nothing is written to the cache.
 func portLocks() (string, error) {
 	if serversOff() {
