@@ -17,6 +17,7 @@ import (
 	"outbox-relay/examples/orders/internal/loopback"
 	"outbox-relay/examples/orders/internal/page"
 	"outbox-relay/examples/orders/internal/shop"
+	"outbox-relay/internal/support/quote"
 )
 
 func main() {
@@ -68,6 +69,8 @@ func runSystem(ctx context.Context, port int) error {
 	for _, role := range shop.Services {
 		fmt.Printf("  %-10s %s\n", role, system.URL(role))
 	}
+	fmt.Printf("\nTo use the outbox-relay commands that the relays' status pages print, run this in another terminal:\n"+
+		"  export PATH=%s:$PATH\n", quote.Shell(system.Dir))
 	fmt.Printf("\nOpen http://%s/ in a browser. Ctrl-C stops everything and deletes the data.\n", listener.Addr())
 	return errors.Join(page.Serve(ctx, listener, system), system.Close())
 }

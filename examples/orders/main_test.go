@@ -17,7 +17,7 @@ var (
 	orders      = flag.Int("orders", 150, "orders in TestRandomKills")
 	kills       = flag.Int("kills", 10, "kills in TestRandomKills")
 	seed        = flag.Uint64("seed", 1, "seed of TestRandomKills")
-	screenshots = flag.String("screenshots", "", "directory for the screenshots of TestPage")
+	screenshots = flag.String("screenshots", "", "directory for the screenshots of the page")
 )
 
 // shared serves all tests, one at a time, because they kill its processes.

@@ -37,7 +37,7 @@ func perform(t *testing.T, run *lab.Run, steps []lab.Step) {
 
 func TestAbandonedScenariosDoNotDisturbTheNext(t *testing.T) {
 	for _, name := range []string{
-		"two-phase-commit", "phantom-event", "redrive", "relay-crash", "dead-worker", "remove-step-early",
+		"two-phase-commit", "phantom-event", "redrive", "relay-crash", "dead-worker", "remove-step-early", "poison-row",
 	} {
 		must(t, newRun(t).Do(t.Context(), steps(t, name)[0]))
 	}

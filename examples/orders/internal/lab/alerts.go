@@ -6,13 +6,17 @@ import (
 	"math"
 	"slices"
 	"sync"
+	"time"
 
 	"go.yaml.in/yaml/v3"
 
 	"outbox-relay/examples/orders/internal/shop"
 )
 
-// Alert is a rule whose condition holds for a service.
+// scrapeTimeout keeps one process that hangs from hiding the alerts of the others.
+const scrapeTimeout = 3 * time.Second
+
+// Alert is a rule whose condition holds for a service, the halt of a relay, or a process that hangs.
 type Alert struct {
 	Name    string    `json:"name"`
 	Service shop.Role `json:"service"`
@@ -42,19 +46,42 @@ func (r rule) holds(values map[string]float64) (holds, known bool) {
 	return known && value > limit, known
 }
 
-// Alerts returns the threshold rules of shop.Alerts that hold now. It leaves out services that are down.
+// Alerts returns the halts of the relays, and the threshold rules of shop.Alerts that hold now. It leaves out processes
+// that are down. A process that hangs gets an alert for that, so that its other alerts do not seem to be resolved.
 func (s *System) Alerts(ctx context.Context) ([]Alert, error) {
 	rules, err := alertRules()
-	alerts := []Alert{}
-	for _, role := range shop.Services {
-		values, _ := s.Metrics(ctx, role)
-		for _, r := range rules {
-			if holds, _ := r.holds(values); holds {
-				alerts = append(alerts, Alert{r.Alert, role, r.Annotations.Summary})
+	ctx, cancel := context.WithTimeout(ctx, scrapeTimeout)
+	defer cancel()
+
+	roles := slices.Concat(relayRoles, shop.Services)
+	found := make([][]Alert, len(roles))
+	var scrapes sync.WaitGroup
+	for i, role := range roles {
+		scrapes.Go(func() {
+			if found[i] = s.alertsOf(ctx, role, rules); ctx.Err() != nil {
+				found[i] = []Alert{{"No response", role, "its alerts are unknown"}}
 			}
+		})
+	}
+	scrapes.Wait()
+	return slices.Concat(found...), err
+}
+
+func (s *System) alertsOf(ctx context.Context, role shop.Role, rules []rule) (alerts []Alert) {
+	if isRelay(role) {
+		if halt, halted, _ := s.poisonHalt(ctx, role); halted {
+			alerts = append(alerts, Alert{"Halted", role, halt.What + ". The relay's status page has the repair."})
+		}
+		return alerts
+	}
+
+	values, _ := s.Metrics(ctx, role)
+	for _, r := range rules {
+		if holds, _ := r.holds(values); holds {
+			alerts = append(alerts, Alert{r.Alert, role, r.Annotations.Summary})
 		}
 	}
-	return alerts, err
+	return alerts
 }
 
 // alert waits until the condition of a rule holds, or no longer holds.

@@ -64,14 +64,15 @@ func historiesAreValid(ctx context.Context, r *Run) error {
 	valid := map[shop.Status][]string{
 		shop.Confirmed: {shipped, receipted, packed}, shop.Cancelled: {refused, released, refunded, unpacked, recalled},
 	}
-	var o OrderTrace
+	var id, history string
+	var status shop.Status
 	var invalid error
 	query := "SELECT order_id, status, COALESCE(history, '') FROM new_orders LEFT JOIN " + histories + " USING (order_id)"
 	err := r.each(ctx, r.expand(query), func() {
-		if !slices.Contains(valid[o.Status], o.Effects) {
-			invalid = fmt.Errorf("%w: order %s is %s after %q", ErrUnbalanced, o.ID, o.Status, o.Effects)
+		if !slices.Contains(valid[status], history) {
+			invalid = fmt.Errorf("%w: order %s is %s after %q", ErrUnbalanced, id, status, history)
 		}
-	}, &o.ID, &o.Status, &o.Effects)
+	}, &id, &status, &history)
 	return cmp.Or(err, invalid)
 }
 

@@ -6,6 +6,7 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -19,6 +20,13 @@ type response struct {
 	status int
 	header http.Header
 	body   []byte
+}
+
+// problem returns the explanation in an error response of the shop.
+func (r response) problem() error {
+	var problem struct{ Detail string }
+	err := json.Unmarshal(r.body, &problem)
+	return cmp.Or(err, errors.New(problem.Detail))
 }
 
 // request sends body as JSON. A traceparent is optional.
@@ -49,12 +57,12 @@ func (s *System) request(
 
 // submit repeats a request with the same key until the response is final, as a client should.
 func (r *Run) submit(ctx context.Context, path, key string, order shop.Request, want int) (got response, err error) {
-	var traceparent []string
+	var parent []string
 	if key == r.key { // only the scenario's own order is traced
-		traceparent = []string{"00-" + r.traceID() + "-" + clientSpan + "-01"}
+		parent = []string{traceparent(key)}
 	}
 	err = eventually(func(ctx context.Context, r *Run) (err error) {
-		got, err = r.request(ctx, http.MethodPost, r.URL(shop.Orders)+path, key, order, traceparent...)
+		got, err = r.request(ctx, http.MethodPost, r.URL(shop.Orders)+path, key, order, parent...)
 		if got.status == http.StatusConflict || got.status >= http.StatusInternalServerError {
 			return fmt.Errorf("POST %s: %s", path, got.body)
 		}

@@ -1,15 +1,23 @@
 package lab
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"net/http"
 	"net/url"
 
 	"outbox-relay/examples/orders/internal/shop"
 	"outbox-relay/kit/saga"
+)
+
+// Operation is something that a person can do beside the scenarios.
+type Operation string
+
+// System has a method for each operation: Place, Cancel and ResolveRefund.
+const (
+	PlaceOrder   Operation = "place"
+	CancelOrder  Operation = "cancel"
+	ResolveOrder Operation = "resolve"
 )
 
 const ofOrder = " JOIN new_orders ON correlation_id = order_id"
@@ -19,7 +27,7 @@ var operations = []Scenario{
 		step("The stock is reserved. Payment is stopped, so the charge waits in Kafka.",
 			kill(shop.Payment), place(good), listed("", "ChargePayment", "")),
 		step("The order is cancelled, with its button or by this step. The charge may still happen, so a refund follows it.",
-			onOrder((*Run).Cancel), sagaIs(saga.Compensating)),
+			onOrder((*Run).Cancel), sagaIs(saga.Compensating)).allowing(CancelOrder),
 		step("Payment returns, charges and refunds. The stock is released.",
 			restart(shop.Payment), endsAs(refunded), sagaIs(saga.Compensated), reports(shop.Cancelled, "cancelled on request")),
 	}},
@@ -28,7 +36,7 @@ var operations = []Scenario{
 			inject(shop.Provider, shop.RefuseRefunds), place(badAddress), eventually(sagaIs(saga.CompensationFailed)),
 			alert(shop.Orders, "OrdersCompensationFailed", true), ordersWith(1, "ReserveStock ChargePayment")),
 		step("No retry can succeed, so an operator refunds by hand and resolves the step. Use the button or this step.",
-			onOrder((*Run).ResolveRefund), eventually(sagaIs(saga.Compensated))),
+			onOrder((*Run).ResolveRefund), eventually(sagaIs(saga.Compensated))).allowing(ResolveOrder),
 		step("The stock is released, and the alert clears. Payment has recorded the step as undone, and refunds no more.",
 			endsAs(refunded), eventually(rows(1, "shop_payment.saga_barriers"+ofOrder+" WHERE compensated")),
 			alert(shop.Orders, "OrdersCompensationFailed", false)),
@@ -62,6 +70,21 @@ func backdate(table string) action {
 	}
 }
 
+// Place sends one traced request to the order service, and returns the id of the order. The key is the request's
+// Idempotency-Key.
+func (s *System) Place(ctx context.Context, key string, order shop.Request) (id string, err error) {
+	got, err := s.request(ctx, http.MethodPost, s.URL(shop.Orders)+"/orders", key, order, traceparent(key))
+	if err != nil {
+		return "", err
+	}
+	if got.status != http.StatusCreated {
+		return "", got.problem()
+	}
+	var placed shop.Summary
+	err = json.Unmarshal(got.body, &placed)
+	return placed.ID, err
+}
+
 // Cancel asks the order service to cancel an order.
 func (s *System) Cancel(ctx context.Context, id string) error { return s.operate(ctx, id, "cancel") }
 
@@ -91,7 +114,5 @@ func (s *System) operate(ctx context.Context, id, operation string) error {
 	if err != nil || got.status == http.StatusAccepted {
 		return err
 	}
-	var problem struct{ Detail string }
-	err = json.Unmarshal(got.body, &problem)
-	return cmp.Or(err, errors.New(problem.Detail))
+	return got.problem()
 }

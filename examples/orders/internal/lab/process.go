@@ -88,6 +88,8 @@ func (s *System) kill(role shop.Role) error {
 func (s *System) start(ctx context.Context, role shop.Role, fault shop.Fault) error {
 	switch role {
 	case broker:
+		s.brokerStarting.Store(true)
+		defer s.brokerStarting.Store(false)
 		return s.kafka.Start(ctx)
 	case database:
 		return s.mysql.Start(ctx)

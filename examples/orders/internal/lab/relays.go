@@ -6,9 +6,10 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"regexp"
+	"slices"
 
 	"outbox-relay/examples/orders/internal/shop"
+	"outbox-relay/internal/testkit/sandbox"
 )
 
 // A relay has one mode, so the polled outbox has a relay of its own.
@@ -28,12 +29,35 @@ tables:
 `
 	sharedConfig = `kafka: {brokers: [%q]}
 checkpoint: {path: %q}
-http: {address: "127.0.0.1:0"}
+http: {address: %q}
 tracing: {endpoint: %q}
 `
 )
 
-func isRelay(role shop.Role) bool { return role == relay || role == poller }
+var relayRoles = []shop.Role{relay, poller}
+
+func isRelay(role shop.Role) bool { return slices.Contains(relayRoles, role) }
+
+// reservation keeps a relay's port from other sandboxes, also while the relay is stopped.
+type reservation struct {
+	address string
+	release func()
+}
+
+func (r reservation) Close() error {
+	r.release()
+	return nil
+}
+
+// buildRelay also puts the program into Dir, under the name that the commands on the status pages use.
+func (s *System) buildRelay(ctx context.Context) error {
+	binary, err := sandbox.Relay(ctx, sandbox.Build{Failpoints: true})
+	if err != nil {
+		return err
+	}
+	s.relayBinary = filepath.Join(s.Dir, "outbox-relay")
+	return os.Symlink(binary, s.relayBinary)
+}
 
 func (s *System) configPath(role shop.Role) string { return filepath.Join(s.Dir, string(role)+".yaml") }
 
@@ -52,23 +76,22 @@ func (s *System) configureRelays(ctx context.Context) error {
 		s.writeConfig(poller, fmt.Sprintf(pollConfig, s.mysql.Addr())))
 }
 
+// writeConfig gives the relay a fixed port. An open status page then survives a restart of the relay, and commands such
+// as `outbox-relay fix` can find the relay through its configuration.
 func (s *System) writeConfig(role shop.Role, config string) error {
+	address, release, err := sandbox.ReservePort()
+	if err != nil {
+		return err
+	}
+	s.relayPorts[role] = reservation{address, release}
+	s.own(s.relayPorts[role])
+
 	checkpoint := filepath.Join(s.Dir, string(role)+".checkpoint")
-	config += fmt.Sprintf(sharedConfig, s.kafka.Addrs()[0], checkpoint, s.collector.server.URL)
+	config += fmt.Sprintf(sharedConfig, s.kafka.Addrs()[0], checkpoint, address, s.collector.server.URL)
 	return os.WriteFile(s.configPath(role), []byte(config), 0o600)
 }
 
-var relayAddress = regexp.MustCompile(`outbox-relay starts.*?(127\.0\.0\.1:\d+)`)
-
-// RelayPage returns the URL of a running relay's status page, which changes at each start.
-func (s *System) RelayPage(role shop.Role) (url string, ok bool) {
-	if !isRelay(role) || !s.process(role).running() {
-		return "", false
-	}
-	log, _ := os.ReadFile(s.logPath(role))
-	starts := relayAddress.FindAllSubmatch(log, -1)
-	if starts == nil {
-		return "", false
-	}
-	return fmt.Sprintf("http://%s/", starts[len(starts)-1][1]), true
+// RelayPage returns the URL of a relay's status page, and whether that relay is running.
+func (s *System) RelayPage(role shop.Role) (url string, running bool) {
+	return "http://" + s.relayPorts[role].address + "/", isRelay(role) && s.process(role).running()
 }

@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"outbox-relay/examples/orders/internal/shop"
@@ -22,10 +23,20 @@ type Run struct {
 	firstStock   map[string]int64
 	began        string // by MySQL's clock, in UTC
 	key          string // the Idempotency-Key of the scenario's order
+	index        recordIndex
+	transcript   atomic.Value // a string with the commands that steps have run for an operator, and their output
 
 	// Only steps use these, so Trace can run beside a step.
 	firstMetrics map[shop.Role]map[string]float64
 	scans        int // written so far
+}
+
+// transcribe appends to the transcript. Only steps may call it, and they run one at a time.
+func (r *Run) transcribe(text string) { r.transcript.Store(r.transcribed() + text) }
+
+func (r *Run) transcribed() string {
+	text, _ := r.transcript.Load().(string)
+	return text
 }
 
 // action does or checks one thing.
@@ -34,10 +45,18 @@ type action func(context.Context, *Run) error
 // Step is what one click on the page performs.
 type Step struct {
 	Text string `json:"text"`
-	do   action
+	// Allows is what a person may do to the scenario's order just before this step. The scenario would not survive any
+	// other operation, because its checks expect a certain outcome.
+	Allows Operation `json:"-"`
+	do     action
 }
 
-func step(text string, actions ...action) Step { return Step{text, all(actions...)} }
+func step(text string, actions ...action) Step { return Step{Text: text, do: all(actions...)} }
+
+func (s Step) allowing(operation Operation) Step {
+	s.Allows = operation
+	return s
+}
 
 func all(actions ...action) action {
 	return func(ctx context.Context, r *Run) error {
@@ -83,13 +102,26 @@ func (r *Run) Do(ctx context.Context, steps ...Step) error {
 	return nil
 }
 
+// Latest returns the run that began last. Before the first scenario, that run began when the system started. Latest
+// must not be called at the same time as NewRun.
+func (s *System) Latest() *Run { return s.latest }
+
+// Repair removes the faults that the latest run has left, so that new orders can succeed. It does not wait for the
+// run's remaining work.
+func (s *System) Repair(ctx context.Context) error {
+	if err := s.heal(ctx); err != nil || s.latest == nil {
+		return err
+	}
+	return all(rollBackPrepared, endLeases, discardPoison)(ctx, s.latest)
+}
+
 // NewRun repairs what the latest run has left broken, lets its work finish, and notes where tables and topics end.
 func (s *System) NewRun(ctx context.Context) (*Run, error) {
-	if err := s.heal(ctx); err != nil {
+	if err := s.Repair(ctx); err != nil {
 		return nil, err
 	}
 	if s.latest != nil {
-		finish := all(rollBackPrepared, endLeases, drained, redrive, settled, deleteFailedCommands, allPolled)
+		finish := all(drained, redrive, settled, deleteFailedCommands, allPolled)
 		if err := finish(ctx, s.latest); err != nil {
 			return nil, fmt.Errorf("finishing the previous scenario: %w", err)
 		}

@@ -22,7 +22,7 @@ var safeguards = []Scenario{
 		step("The saga sends the command again. Nothing is refunded or released.",
 			eventually(rows(1, "new_orders JOIN saga_steps ON correlation_id = order_id WHERE step = 3 AND attempts > 1")),
 			sagaIs(saga.Running), ordersWith(1, "ReserveStock ChargePayment CreateShipment"),
-			rows(1, "charges WHERE state = 'CHARGED'")),
+			rows(1, "charges WHERE state = 'CHARGED'")).allowing(CancelOrder), // the saga refuses, and says why
 		step("The receipt goes out, and the order is confirmed.",
 			restart(shop.Payment), endsAs(receipted), sagaIs(saga.Completed), copies("2 CONFIRMED"), lag(0)),
 	}},

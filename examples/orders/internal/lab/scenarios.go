@@ -17,8 +17,8 @@ type Scenario struct {
 
 // Scenarios returns all scenarios. They can run in any order.
 func Scenarios() []Scenario {
-	return slices.Concat(requests, lifecycles, deliveries, consumerGroups, failures, outages, variants, safeguards,
-		operations, deployments, contrasts)
+	return slices.Concat(requests, lifecycles, deliveries, halts, consumerGroups, failures, outages, variants,
+		safeguards, operations, deployments, contrasts)
 }
 
 // Find returns the scenario with a name.
@@ -111,16 +111,19 @@ var deliveries = []Scenario{
 
 var failures = []Scenario{
 	{"no-stock", "There is no stock", []Step{
-		step("A customer orders a book and a piano. There are no pianos.", place(noStock)),
-		step("The saga fails with nothing to undo, and the order is cancelled.",
-			endsAs(refused), sagaIs(saga.Failed), delivered(4, 0), rows(0, "charges"), copies("2 CANCELLED"),
-			reports(shop.Cancelled, "out of stock: piano")),
+		step("A customer orders a book and a piano. Inventory is stopped so that you can watch.",
+			kill(shop.Inventory), place(noStock), eventually(records(2), lag(1)), sagaIs(saga.Running)),
+		step("Inventory starts, and has no pianos. The saga fails with nothing to undo, and the order is cancelled.",
+			restart(shop.Inventory), endsAs(refused), sagaIs(saga.Failed), delivered(4, 0), rows(0, "charges"),
+			copies("2 CANCELLED"), reports(shop.Cancelled, "out of stock: piano")),
 	}},
 	{"payment-declined", "The payment is declined", []Step{
-		step("The stock is reserved, but the provider declines the card.",
-			place(badCard), eventually(rows(1, "charges WHERE state = 'DECLINED'"))),
-		step("The saga releases the stock and cancels the order.",
-			endsAs(released), sagaIs(saga.Compensated), delivered(8, 0)),
+		step("The stock is reserved, but the provider declines the card. Inventory is stopped so that you can watch.",
+			kill(shop.Payment), place(badCard), eventually(records(4), lag(1)), kill(shop.Inventory), restart(shop.Payment),
+			eventually(records(6), lag(1)), rows(1, "charges WHERE state = 'DECLINED'"), sagaIs(saga.Compensating),
+			ordersWith(1, "ReserveStock")),
+		step("Inventory starts. The saga releases the stock and cancels the order.",
+			restart(shop.Inventory), endsAs(released), sagaIs(saga.Compensated), delivered(8, 0)),
 	}},
 	{"shipment-fails", "The shipment fails", []Step{
 		step("The stock is reserved and the card is charged. Shipping is stopped so that you can watch.",

@@ -11,10 +11,10 @@ import (
 	"outbox-relay/internal/testkit/otlptest"
 )
 
-// clientSpan is the id of the span that sends a scenario's order.
+// clientSpan is the id of the span that sends an order.
 const clientSpan = "0000000000000001"
 
-// Span is a span of the distributed trace of a run's order. Times are milliseconds.
+// Span is a span of the distributed trace of an order. Times are milliseconds.
 type Span struct {
 	Service  string `json:"service"`
 	Name     string `json:"name"`
@@ -41,11 +41,14 @@ func (c *collector) Close() error {
 	return nil
 }
 
-func (r *Run) traceID() string { return fmt.Sprintf("%.16x", sha256.Sum256([]byte(r.key))) }
+// traceID derives the id of a request's trace from its Idempotency-Key, so that retries belong to the same trace.
+func traceID(key string) string { return fmt.Sprintf("%.16x", sha256.Sum256([]byte(key))) }
 
-// spans returns the spans that have arrived, in the order of their start.
-func (r *Run) spans() []Span {
-	received := slices.DeleteFunc(r.collector.Spans(), func(s otlptest.Span) bool { return s.TraceID != r.traceID() })
+func traceparent(key string) string { return "00-" + traceID(key) + "-" + clientSpan + "-01" }
+
+// spans returns the spans of a trace that have arrived, in the order of their start.
+func (c *collector) spans(trace string) []Span {
+	received := slices.DeleteFunc(c.Spans(), func(s otlptest.Span) bool { return s.TraceID != trace })
 	slices.SortFunc(received, func(a, b otlptest.Span) int { return a.Start.Compare(b.Start) })
 	names := map[string]string{}
 	for _, s := range received {
@@ -64,7 +67,7 @@ func (r *Run) spans() []Span {
 // traced waits for spans, each written as "parent > child".
 func traced(links ...string) action {
 	return eventually(func(_ context.Context, r *Run) error {
-		spans := r.spans()
+		spans := r.collector.spans(traceID(r.key))
 		for _, link := range links {
 			if !slices.ContainsFunc(spans, func(s Span) bool { return cmp.Or(s.Parent, "client")+" > "+s.Name == link }) {
 				return fmt.Errorf("none of the trace's %d spans is %q", len(spans), link)

@@ -11,6 +11,7 @@ import (
 	"os"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"syscall"
 
 	"golang.org/x/sync/errgroup"
@@ -23,7 +24,7 @@ const partitions = 8
 
 // System is the servers and the processes. It performs one Run at a time; Running and URL are always safe to call.
 type System struct {
-	// Dir holds the processes' logs and the relays' configurations, until Close.
+	// Dir holds the processes' logs, the relays' configurations and the program outbox-relay, until Close.
 	Dir string
 	// ShopBinary is the program of the next run's services. It starts as this executable.
 	ShopBinary string
@@ -36,11 +37,14 @@ type System struct {
 	client       *http.Client
 	collector    *collector
 	relayBinary  string
+	relayPorts   map[shop.Role]reservation
 	proxies      map[shop.Role]*sandbox.Proxy // give each service an address that survives restarts
 	releases     map[shop.Role]shop.Release   // what each service starts with
 	secondBinary string                       // if set, the program of the second instances
 	closers      []io.Closer
 	latest       *Run
+
+	brokerStarting atomic.Bool
 
 	mu        sync.Mutex
 	processes map[shop.Role]*process
@@ -51,7 +55,7 @@ type System struct {
 func Start(ctx context.Context, progress func(string)) (_ *System, err error) {
 	s := &System{
 		Backlog: 100_000, proxies: map[shop.Role]*sandbox.Proxy{}, processes: map[shop.Role]*process{},
-		releases: map[shop.Role]shop.Release{},
+		releases: map[shop.Role]shop.Release{}, relayPorts: map[shop.Role]reservation{},
 		// On a reused connection, net/http would silently repeat a request that has an Idempotency-Key.
 		client: &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: patience},
 	}
@@ -113,11 +117,6 @@ func (s *System) URL(role shop.Role) string { return "http://" + s.proxies[role]
 
 // Servers returns the addresses of MySQL and Kafka.
 func (s *System) Servers() (mysql, kafka string) { return s.mysql.Addr(), s.kafka.Addrs()[0] }
-
-func (s *System) buildRelay(ctx context.Context) (err error) {
-	s.relayBinary, err = sandbox.Relay(ctx, sandbox.Build{Failpoints: true})
-	return err
-}
 
 func (s *System) startMySQL(ctx context.Context, progress func(string)) (err error) {
 	if s.mysql, err = sandbox.StartMySQL(ctx, sandbox.MySQLOptions{Progress: progress}); err != nil {

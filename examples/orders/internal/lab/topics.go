@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/IBM/sarama"
 
@@ -32,6 +33,7 @@ type storedRecord struct {
 	*sarama.Record
 	partition
 	offset int64
+	time   time.Time
 }
 
 func (r storedRecord) header(name string) string {
@@ -43,7 +45,8 @@ func (r storedRecord) header(name string) string {
 	return ""
 }
 
-func (s *System) brokerRunning() bool { return s.kafka.Broker(1).Running() }
+// brokerRunning does not ask a broker that is starting, because the sandbox would answer only after the start.
+func (s *System) brokerRunning() bool { return !s.brokerStarting.Load() && s.kafka.Broker(1).Running() }
 
 // dial connects to the only broker, which leads every partition and coordinates every group.
 func (s *System) dial() (*sarama.Broker, error) {
@@ -100,7 +103,33 @@ func eachOffset(conn *sarama.Broker, name, topic string, visit func(n int32, end
 	return nil
 }
 
-// firstRecords returns the run's records, up to one fetch of 32 KiB from each partition.
+// fetch returns the records of a partition from an offset on, up to about 1 MiB.
+func fetch(conn *sarama.Broker, p partition, from int64) ([]storedRecord, error) {
+	request := &sarama.FetchRequest{Version: 10, MaxBytes: 1 << 20, SessionEpoch: -1}
+	request.AddBlock(p.service.Topic(), p.number, from, request.MaxBytes, -1)
+	response, err := conn.Fetch(request)
+	if err != nil {
+		return nil, err
+	}
+	block := response.GetBlock(p.service.Topic(), p.number)
+	if block == nil || !errors.Is(block.Err, sarama.ErrNoError) {
+		return nil, fmt.Errorf("cannot fetch partition %d of %s", p.number, p.service.Topic())
+	}
+
+	var found []storedRecord
+	for _, set := range block.RecordsSet {
+		if batch := set.RecordBatch; batch != nil {
+			for _, record := range batch.Records {
+				if offset := batch.FirstOffset + record.OffsetDelta; offset >= from { // Kafka returns whole batches
+					found = append(found, storedRecord{record, p, offset, batch.FirstTimestamp.Add(record.TimestampDelta)})
+				}
+			}
+		}
+	}
+	return found, nil
+}
+
+// firstRecords returns the run's records, up to one fetch from each partition.
 func (r *Run) firstRecords(ends offsets) ([]storedRecord, error) {
 	conn, err := r.dial()
 	if err != nil {
@@ -112,23 +141,11 @@ func (r *Run) firstRecords(ends offsets) ([]storedRecord, error) {
 		if ends[p] == first {
 			continue
 		}
-		request := &sarama.FetchRequest{Version: 10, MaxBytes: 32 << 10, SessionEpoch: -1}
-		request.AddBlock(p.service.Topic(), p.number, first, request.MaxBytes, -1)
-		response, err := conn.Fetch(request)
+		fetched, err := fetch(conn, p, first)
 		if err != nil {
 			return nil, err
 		}
-		block := response.GetBlock(p.service.Topic(), p.number)
-		if block == nil || !errors.Is(block.Err, sarama.ErrNoError) {
-			return nil, fmt.Errorf("cannot fetch partition %d of %s", p.number, p.service.Topic())
-		}
-		for _, set := range block.RecordsSet {
-			if batch := set.RecordBatch; batch != nil {
-				for _, record := range batch.Records {
-					found = append(found, storedRecord{record, p, batch.FirstOffset + record.OffsetDelta})
-				}
-			}
-		}
+		found = append(found, fetched...)
 	}
 	slices.SortStableFunc(found, func(a, b storedRecord) int { return cmp.Compare(a.number, b.number) })
 	return found, nil

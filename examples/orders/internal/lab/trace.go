@@ -1,27 +1,26 @@
 package lab
 
 import (
-	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
-	"slices"
-	"strconv"
+	"fmt"
 	"strings"
 
 	"outbox-relay/examples/orders/internal/shop"
-	"outbox-relay/kit/outbox"
 	"outbox-relay/kit/saga"
 )
 
-// Trace is what MySQL and Kafka hold of a run: complete counts, and its first orders and events.
+// tracedOrders is how many orders a Trace has.
+const tracedOrders = 10
+
+// Trace is what MySQL and Kafka hold of a run: complete counts, and its newest orders with their events.
 type Trace struct {
-	Counts    Counts       `json:"counts"`
-	KafkaDown bool         `json:"kafkaDown"` // deliveries and records are then unknown
-	Orders    []OrderTrace `json:"orders"`
-	Events    []EventTrace `json:"events"`
-	Spans     []Span       `json:"spans"`
-	Groups    []GroupTrace `json:"groups"`
+	Counts     Counts       `json:"counts"`
+	KafkaDown  bool         `json:"kafkaDown"` // deliveries are then unknown, and records may be missing
+	Orders     []OrderTrace `json:"orders"`    // the newest first
+	Events     []EventTrace `json:"events"`    // those of each order in turn, and then those without an order
+	Groups     []GroupTrace `json:"groups"`
+	Transcript string       `json:"transcript"` // the commands that the steps have run for an operator
 }
 
 // Counts are totals over all services.
@@ -33,158 +32,89 @@ type Counts struct {
 	DeadLetters int64 `json:"deadLetters"`
 }
 
-// OrderTrace is an order and its saga, if it has one. Steps and Effects have one entry per line.
+// OrderTrace is an order and its saga, if it has one.
 type OrderTrace struct {
 	ID      string      `json:"id"`
 	Status  shop.Status `json:"status"`
 	Saga    saga.State  `json:"saga"`
-	Steps   string      `json:"steps"`
-	Effects string      `json:"effects"`
+	Steps   []StepTrace `json:"steps"`
+	Effects string      `json:"effects"` // one per line
+	Spans   []Span      `json:"spans"`   // empty unless the order's request was sampled
 }
 
-// EventTrace is the path of one event.
-type EventTrace struct {
-	ID         string     `json:"id"`
-	Order      string     `json:"order"`
-	Type       string     `json:"type"`
-	Refusal    string     `json:"refusal"` // why a reply says no
-	Topic      string     `json:"topic"`
-	From       shop.Role  `json:"from"` // empty if the event was never in an outbox
-	Row        string     `json:"row"`  // its status and who has claimed it, if its outbox has those; or "deleted"
-	To         shop.Role  `json:"to"`
-	Records    []Delivery `json:"records"`
-	Processed  bool       `json:"processed"`
-	DeadLetter string     `json:"deadLetter"` // the error, if it is one
-}
-
-// Delivery is one copy of an event in Kafka.
-type Delivery struct {
-	Partition int32 `json:"partition"`
-	Offset    int64 `json:"offset"`
-	Committed bool  `json:"committed"`
+// StepTrace is a step of a saga, in the words of the page.
+type StepTrace struct {
+	Action string `json:"action"`
+	State  string `json:"state"`
+	Note   string `json:"note"` // the latest error, or that the step was resolved by hand
 }
 
 // Trace reads the databases and topics. It may be called while a step runs.
 func (r *Run) Trace(ctx context.Context) (*Trace, error) {
-	var found []storedRecord
-	ends, committed, err := r.offsets()
-	if err == nil {
-		found, err = r.firstRecords(ends)
-	}
-	t := &Trace{KafkaDown: err != nil, Spans: r.spans()}
+	t := &Trace{Transcript: r.transcribed()}
 	c := &t.Counts
-	c.Deliveries = max(ends.total()-r.firstOffsets.total(), 0)
+
+	// Kafka is read before MySQL. Otherwise a new record would look as if its outbox row had been deleted.
+	ends, committed, err := r.readTopics(ctx)
+	if t.KafkaDown = err != nil; !t.KafkaDown {
+		c.Deliveries = max(ends.total()-r.firstOffsets.total(), 0)
+		t.Groups = r.traceGroups()
+	}
+
 	err = r.scan(ctx, `SELECT (SELECT COUNT(*) FROM events), (SELECT COUNT(*) FROM processed),
 		(SELECT COUNT(*) FROM effects), (SELECT COUNT(*) FROM dead_letters)`,
 		&c.Events, &c.Processed, &c.Effects, &c.DeadLetters)
-	if err := errors.Join(err, r.traceOrders(ctx, t), r.traceEvents(ctx, t)); err != nil {
+	if err := errors.Join(err, r.traceOrders(ctx, t), r.traceEvents(ctx, t, ends, committed)); err != nil {
 		return nil, err
 	}
-	listed := map[shop.Role]int{}
-	for _, e := range t.Events {
-		listed[e.From]++
-	}
-	for _, record := range found {
-		id := record.header(outbox.HeaderID)
-		i := slices.IndexFunc(t.Events, func(e EventTrace) bool { return e.ID == id })
-		if i < 0 && listed[shop.Role(record.header(outbox.HeaderSource))] < tracedEvents {
-			e, err := r.traceRowless(ctx, record)
-			if err != nil {
-				return nil, err
-			}
-			i, t.Events = 0, slices.Insert(t.Events, 0, e)
-		}
-		if i >= 0 {
-			t.Events[i].Records = append(t.Events[i].Records,
-				Delivery{record.number, record.offset, record.offset < committed[record.partition]})
-		}
-	}
-	t.Groups = r.traceGroups()
+	r.traceSpans(t)
 	return t, nil
 }
 
 func (r *Run) traceOrders(ctx context.Context, t *Trace) error {
-	var o OrderTrace
-	return r.each(ctx, r.expand(`SELECT order_id, status, COALESCE(i.state, ''),
-		(SELECT COALESCE(GROUP_CONCAT(action, ': ', s.state, IF(last_error = '', '', CONCAT(' (', LEFT(last_error, 80), ')'))
-			ORDER BY step SEPARATOR '\n'), '')
-			FROM saga_steps s WHERE s.saga = i.saga AND s.correlation_id = i.correlation_id),
+	query := fmt.Sprintf(`SELECT order_id, status, COALESCE(i.state, ''),
 		(SELECT COALESCE(GROUP_CONCAT(effect ORDER BY e.created_at SEPARATOR '\n'), '')
-			FROM effects e WHERE e.order_id = o.order_id)
-		FROM (SELECT * FROM new_orders ORDER BY id LIMIT 10) o
-		LEFT JOIN saga_instances i ON i.correlation_id = o.order_id ORDER BY o.id`),
-		func() { t.Orders = append(t.Orders, o) }, &o.ID, &o.Status, &o.Saga, &o.Steps, &o.Effects)
-}
-
-// tracedEvents is how many rows of each outbox a Trace has.
-const tracedEvents = 30
-
-// rowStates has the SQL for EventTrace.Row.
-var rowStates = map[shop.Role]string{
-	shop.Payment: "status",
-	shop.Shipping: `CONCAT_WS('\nclaimed by ', status,
-		(SELECT GROUP_CONCAT(owner ORDER BY c.id SEPARATOR ', ') FROM claims c WHERE row_id = outbox_events.id))`,
-}
-
-func (r *Run) traceEvents(ctx context.Context, t *Trace) error {
-	var e EventTrace
-	var payload []byte
-	letters := perService("SELECT event_id, last_error FROM shop_$service.inbox_dead_letters", union)
-	template := `(SELECT idempotency_key, aggregate_id, event_type, '$service', aggregate_type, ` + inInbox + `,
-		payload, COALESCE((SELECT MIN(LEFT(last_error, 80)) FROM (` + letters + `) letters
-			WHERE event_id = idempotency_key), ''),
-		$row, created_at FROM $(shop_$service.outbox_events) ORDER BY id LIMIT ` + strconv.Itoa(tracedEvents) + ")"
-	var parts []string
-	for _, role := range shop.Services {
-		names := strings.NewReplacer("$service", string(role), "$row", cmp.Or(rowStates[role], "''"))
-		parts = append(parts, names.Replace(template))
-	}
-	query := strings.Join(parts, union) + " ORDER BY created_at"
+			FROM effects e WHERE e.order_id = o.order_id),
+		COALESCE(action, ''), COALESCE(s.state, ''), COALESCE(LEFT(last_error, 80), '')
+		FROM (SELECT id, order_id, status FROM new_orders ORDER BY id DESC LIMIT %d) o
+		LEFT JOIN saga_instances i ON i.correlation_id = o.order_id
+		LEFT JOIN saga_steps s ON s.saga = i.saga AND s.correlation_id = i.correlation_id
+		ORDER BY o.id DESC, step`, tracedOrders)
+	var o OrderTrace
+	var action, lastError string
+	var state saga.State
 	return r.each(ctx, r.expand(query), func() {
-		e.Topic, e.Refusal = e.To.Topic(), ""
-		if e.Type == saga.ReplyType {
-			e.Type, e.Refusal = describeReply(payload)
+		if len(t.Orders) == 0 || t.Orders[len(t.Orders)-1].ID != o.ID {
+			t.Orders = append(t.Orders, o)
 		}
-		t.Events = append(t.Events, e)
-	}, &e.ID, &e.Order, &e.Type, &e.From, &e.To, &e.Processed, &payload, &e.DeadLetter, &e.Row, new(any))
+		if order := &t.Orders[len(t.Orders)-1]; action != "" {
+			order.Steps = append(order.Steps, describeStep(o.Saga, action, state, lastError))
+		}
+	}, &o.ID, &o.Status, &o.Saga, &o.Effects, &action, &state, &lastError)
 }
 
-func describeReply(payload []byte) (text, refusal string) {
-	var reply struct {
-		Action   string
-		Reason   string
-		Failed   string `json:"failed_action"`
-		Undo, OK bool
+func describeStep(ofSaga saga.State, action string, state saga.State, lastError string) StepTrace {
+	described := StepTrace{Action: action, State: string(state), Note: lastError}
+	if state == saga.Pending && ofSaga != saga.Running {
+		described.State = "never started" // the saga has turned back, so the step will not run
 	}
-	_ = json.Unmarshal(payload, &reply) // the kit wrote it
-	reply.Action = cmp.Or(reply.Failed, reply.Action)
-	if reply.Undo {
-		reply.Action = "undo " + reply.Action
+
+	// The kit puts its own notes in parentheses, and the page does that with every note.
+	if strings.HasPrefix(lastError, "(") && strings.HasSuffix(lastError, ")") {
+		described.Note = lastError[1 : len(lastError)-1]
 	}
-	if reply.Failed != "" {
-		return saga.ReplyType + ": " + reply.Action + " failed", reply.Reason
-	}
-	if reply.OK {
-		return saga.ReplyType + ": " + reply.Action + " ok", ""
-	}
-	return saga.ReplyType + ": " + reply.Action + " rejected", reply.Reason
+	return described
 }
 
-// traceRowless describes a record whose outbox row was deleted, or never existed.
-func (r *Run) traceRowless(ctx context.Context, record storedRecord) (EventTrace, error) {
-	e := EventTrace{
-		ID: record.header(outbox.HeaderID), Type: record.header(outbox.HeaderType),
-		Order: string(record.Key), To: record.service, Topic: record.service.Topic(),
+// traceSpans finds each order's distributed trace through the traceparent of its events.
+func (r *Run) traceSpans(t *Trace) {
+	for i, order := range t.Orders {
+		for _, e := range t.Events {
+			if e.Order == order.ID && e.traceID != "" {
+				spans := r.collector.spans(e.traceID)
+				t.Orders[i].Spans = spans[:min(len(spans), tracedEvents)]
+				break
+			}
+		}
 	}
-	if record.header("outbox-relay-position") != "" {
-		e.From = shop.Role(record.header(outbox.HeaderSource))
-		e.Row = "deleted"
-	}
-	if e.Type == saga.ReplyType {
-		e.Type, e.Refusal = describeReply(record.Value)
-	}
-	err := r.db.QueryRowContext(ctx,
-		"SELECT COUNT(*) FROM "+e.To.Database()+".inbox_events WHERE consumer = ? AND source = ? AND event_id = ?",
-		e.To, record.header(outbox.HeaderSource), e.ID).Scan(&e.Processed)
-	return e, err
 }

@@ -1,4 +1,5 @@
-// Package page serves the interactive page, which runs the scenarios and shows what they leave in MySQL and Kafka.
+// Package page serves the interactive page, which takes orders, runs the scenarios, and shows what both leave in MySQL
+// and Kafka.
 package page
 
 import (
@@ -8,7 +9,7 @@ import (
 	"io/fs"
 	"net"
 	"net/http"
-	"sync"
+	"time"
 
 	"outbox-relay/examples/orders/internal/lab"
 	"outbox-relay/examples/orders/internal/loopback"
@@ -18,22 +19,16 @@ import (
 //go:embed assets
 var assets embed.FS
 
-// progress describes the latest run. All open tabs share it, as they share the system.
-type progress struct {
-	Scenario string `json:"scenario"`
-	Done     int    `json:"done"` // steps that passed
-	Busy     bool   `json:"busy"`
-	Error    string `json:"error"`
-}
+const (
+	// requestTimeout is shorter than the timeout in api.js, so that the page can tell a slow database or service from a
+	// server that hangs.
+	requestTimeout = 8 * time.Second
+	maxOrderBytes  = 16 << 10
+)
 
 type server struct {
-	ctx     context.Context // a run outlives the request that starts it
-	system  *lab.System
-	working sync.WaitGroup
-
-	mu       sync.Mutex
-	run      *lab.Run
-	progress progress
+	system *lab.System
+	player *player
 }
 
 // Serve blocks until ctx ends and the step in progress has stopped.
@@ -42,38 +37,50 @@ func Serve(ctx context.Context, listener net.Listener, system *lab.System) error
 	if err != nil {
 		return err
 	}
-	s := &server{ctx: ctx, system: system}
-	defer s.working.Wait()
+	s := &server{system, newPlayer(ctx, system)}
+	defer s.player.wait()
+
 	mux := http.NewServeMux()
 	mux.Handle("GET /", http.FileServerFS(files))
+	mux.HandleFunc("GET /relays/{name}", s.relayPage)
 	mux.HandleFunc("GET /api/scenarios", func(w http.ResponseWriter, _ *http.Request) { respond(w, lab.Scenarios()) })
 	mux.HandleFunc("GET /api/state", s.state)
 	mux.HandleFunc("GET /api/alerts", s.alerts)
-	mux.HandleFunc("GET /relays/{name}", s.relayPage)
-	mux.HandleFunc("POST /api/scenarios/{name}/step", s.advance(false))
-	mux.HandleFunc("POST /api/scenarios/{name}/run", s.advance(true))
-	mux.HandleFunc("POST /api/orders/{id}/cancel", operate(system.Cancel))
-	mux.HandleFunc("POST /api/orders/{id}/resolve", operate(system.ResolveRefund))
-	return loopback.Serve(ctx, listener, mux)
+	mux.HandleFunc("POST /api/scenarios/{name}/step", s.advance(oneStep))
+	mux.HandleFunc("POST /api/scenarios/{name}/run", s.advance(toTheEnd))
+	mux.HandleFunc("POST /api/stop", s.stop)
+	mux.HandleFunc("POST /api/orders", s.place)
+	mux.HandleFunc("POST /api/orders/{id}/cancel", s.operate(lab.CancelOrder, system.Cancel))
+	mux.HandleFunc("POST /api/orders/{id}/resolve", s.operate(lab.ResolveOrder, system.ResolveRefund))
+	return loopback.Serve(ctx, listener, withTimeout(mux))
 }
 
+func withTimeout(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
+		defer cancel()
+		next.ServeHTTP(w, r.WithContext(ctx))
+	})
+}
+
+// state succeeds even if the trace cannot be read, so that the page's controls keep working.
 func (s *server) state(w http.ResponseWriter, r *http.Request) {
 	var state struct {
 		progress
-		Running map[string]bool          `json:"running"`
-		Faults  map[shop.Role]shop.Fault `json:"faults"`
-		Trace   *lab.Trace               `json:"trace"`
+		Allowed    []lab.Operation          `json:"allowed"`
+		Running    map[string]bool          `json:"running"`
+		Faults     map[shop.Role]shop.Fault `json:"faults"`
+		Trace      *lab.Trace               `json:"trace"`
+		TraceError string                   `json:"traceError"`
 	}
-	s.mu.Lock()
-	run := s.run
-	state.progress = s.progress
-	s.mu.Unlock()
+	var run *lab.Run
+	state.progress, run = s.player.current()
+	state.Allowed = state.allowed()
 	state.Running, state.Faults = s.system.Running(), s.system.Faults()
 	if run != nil {
 		var err error
 		if state.Trace, err = run.Trace(r.Context()); err != nil {
-			http.Error(w, err.Error(), http.StatusServiceUnavailable)
-			return
+			state.TraceError = err.Error()
 		}
 	}
 	respond(w, state)
@@ -98,71 +105,54 @@ func (s *server) relayPage(w http.ResponseWriter, r *http.Request) {
 	http.Redirect(w, r, url, http.StatusFound) //nolint:gosec // the address of one of our own relays
 }
 
-func operate(change func(ctx context.Context, order string) error) http.HandlerFunc {
-	return func(w http.ResponseWriter, r *http.Request) {
-		if err := change(r.Context(), r.PathValue("id")); err != nil {
-			http.Error(w, err.Error(), http.StatusConflict)
-			return
-		}
-		w.WriteHeader(http.StatusAccepted)
-	}
-}
-
-// advance continues the named scenario, or starts it if the latest run is over or belongs to another.
-func (s *server) advance(toEnd bool) http.HandlerFunc {
+func (s *server) advance(how pace) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		scenario, ok := lab.Find(r.PathValue("name"))
 		if !ok {
 			http.Error(w, "no such scenario", http.StatusNotFound)
 			return
 		}
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		p := &s.progress
-		if p.Busy {
-			http.Error(w, "a step is still running", http.StatusConflict)
-			return
-		}
-		if p.Scenario != scenario.Name || p.Error != "" || p.Done == len(scenario.Steps) {
-			s.run, *p = nil, progress{Scenario: scenario.Name}
-		}
-		p.Busy = true
-		run, steps := s.run, scenario.Steps[p.Done:]
-		if !toEnd {
-			steps = steps[:1]
-		}
-		s.working.Go(func() {
-			err := s.perform(run, steps)
-			s.update(func() {
-				if p.Busy = false; err != nil {
-					p.Error = err.Error()
-				}
-			})
-		})
-		w.WriteHeader(http.StatusAccepted)
+		accept(w, s.player.advance(scenario, how))
 	}
 }
 
-func (s *server) perform(run *lab.Run, steps []lab.Step) (err error) {
-	if run == nil {
-		if run, err = s.system.NewRun(s.ctx); err != nil {
-			return err
-		}
-		s.update(func() { s.run = run })
-	}
-	for _, step := range steps {
-		if err := run.Do(s.ctx, step); err != nil {
-			return err
-		}
-		s.update(func() { s.progress.Done++ })
-	}
-	return nil
+func (s *server) stop(w http.ResponseWriter, _ *http.Request) {
+	s.player.stop()
+	w.WriteHeader(http.StatusAccepted)
 }
 
-func (s *server) update(change func()) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	change()
+// place passes an order on to the order service, which validates it.
+func (s *server) place(w http.ResponseWriter, r *http.Request) {
+	var order shop.Request
+	if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxOrderBytes)).Decode(&order); err != nil {
+		http.Error(w, "the body must be an order: "+err.Error(), http.StatusBadRequest)
+		return
+	}
+
+	var id string
+	err := s.player.intervene(lab.PlaceOrder, func() (err error) {
+		id, err = s.system.Place(r.Context(), r.Header.Get("Idempotency-Key"), order)
+		return err
+	})
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusConflict)
+		return
+	}
+	respond(w, map[string]string{"id": id})
+}
+
+func (s *server) operate(operation lab.Operation, change func(ctx context.Context, id string) error) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		accept(w, s.player.intervene(operation, func() error { return change(r.Context(), r.PathValue("id")) }))
+	}
+}
+
+func accept(w http.ResponseWriter, refusal error) {
+	if refusal != nil {
+		http.Error(w, refusal.Error(), http.StatusConflict)
+		return
+	}
+	w.WriteHeader(http.StatusAccepted)
 }
 
 func respond(w http.ResponseWriter, body any) {
