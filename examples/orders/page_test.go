@@ -96,7 +96,7 @@ func TestPageRunsScenarios(t *testing.T) {
 	b.WaitText("#alerts", "OrdersCompensationFailed on order")
 	b.WaitText("#orders .bad", `^COMPENSATION_FAILED\|ChargePayment: COMPENSATION_FAILED \(declined by`)
 	b.WaitText("#trace .bad", "SagaReply: undo ChargePayment rejected\ndeclined by the payment provider")
-	b.WaitText("#trace td:nth-child(6)", `^outbox.event.order / \d @ \d+\|outbox.event.inventory /`)
+	b.WaitText("#trace td:nth-child(6)", `^outbox.event.order /.\d.@.\d+\|outbox.event.inventory /`)
 	b.Shows("#diagram .faulty b", "provider")
 	b.Screenshot("refund-fails")
 
