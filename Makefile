@@ -17,8 +17,8 @@ LDFLAGS   := -s -w -X main.version=$(VERSION) -X main.commit=$(COMMIT)
 
 # The targets compile with Go's defaults, so they share the build cache with "go test" and "go install". Only what is
 # shipped or measured is static, and has no paths of this machine.
-build image bench: export CGO_ENABLED := 0
-build image bench: export GOFLAGS := -trimpath $(shell $(GO) env GOFLAGS)
+build image bench bench-features: export CGO_ENABLED := 0
+build image bench bench-features: export GOFLAGS := -trimpath $(shell $(GO) env GOFLAGS)
 
 # Plain "go test" skips the tests that need servers. "make unit" turns them off again with -short.
 export TEST_SERVERS := 1
@@ -26,7 +26,7 @@ export TEST_SERVERS := 1
 # The tests start hundreds of servers. Data in memory and huge pages save a fifth of the processor time of each.
 WITH_SERVERS := test test-long test-slow test-full test-deploy test-watermill compat race matrix scenarios examples
 ROOMY_MEMORY  = $(shell df -Pk /dev/shm 2>/dev/null | awk 'NR == 2 && $$4 >= 12 * 2^20 { print $$6 }')
-$(WITH_SERVERS) bench partitions: export OUTBOX_RELAY_SANDBOX_DATA ?= $(ROOMY_MEMORY)
+$(WITH_SERVERS) bench bench-features partitions: export OUTBOX_RELAY_SANDBOX_DATA ?= $(ROOMY_MEMORY)
 $(WITH_SERVERS): export GLIBC_TUNABLES ?= glibc.malloc.hugetlb=1
 
 # Otherwise the tests of each package would link a relay of their own.
@@ -293,6 +293,11 @@ fidelity: ## Compare random rows of random tables with what SELECT prints [ROWS=
 .PHONY: bench
 bench: ## Compare with Debezium and a plain relay [BENCH=drain-mixed QUICK=1 BENCH_OUT=file.json]
 	$(GO) run ./internal/testkit/bench $(if $(QUICK),-quick) $(if $(BENCH_OUT),-out $(abspath $(BENCH_OUT))) $(BENCH)
+
+.PHONY: bench-features
+bench-features: ## Compare each feature with the default rule [FEATURES='avro kit' ROUNDS=3 ROWS=100000 PROFILES=dir]
+	@$(GO) run ./internal/testkit/bench features -rounds $(or $(ROUNDS),3) -rows $(or $(ROWS),100000) \
+	  -cpuprofile '$(PROFILES)' $(FEATURES)
 
 include internal/testkit/stress.mk
 STRESS := $(patsubst stress.%,%,$(filter stress.%,$(.VARIABLES)))

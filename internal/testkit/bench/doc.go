@@ -24,8 +24,8 @@
 //	decode        compares the relay's decoder and reader with go-mysql's parser
 //	exactly-once  compares the two delivery modes
 //	scale         varies one property of the backlog at a time, and fits a cost model
-//	json-path     compares a key from a JSON path with a key column
 //	all           runs all of the above
+//	features      compares each feature with the default rule, on small and on large payloads, and prints Markdown
 //	serve         keeps the servers and rows of drain for repeated runs of drain -state
 //	docs          rewrites the figures in README.md, docs/performance.md and RESULTS.md, and the plot
 //

@@ -58,16 +58,17 @@ func benches() []bench {
 	return []bench{
 		{name: "drain", run: drainCommand}, {name: "latency", run: latencyCommand}, {name: "idle", run: idleCommand}, {name: "memory", run: memoryCommand}, {name: "skip", run: skipCommand},
 		{name: "decode", run: decodeCommand}, {name: "exactly-once", run: exactlyOnceCommand}, {name: "scale", run: scaleCommand, slow: true},
-		{name: "json-path", run: jsonPathCommand, slow: true}, {name: "cleanup", run: cleanupCommand, slow: true},
+		{name: "cleanup", run: cleanupCommand, slow: true},
 		{name: "cleanup-tables", run: cleanupTablesCommand, slow: true},
 		{name: "sustained", run: sustainedCommand, slow: true},
 		{name: "sustained-disk", run: sustainedDiskCommand, slow: true},
 	}
 }
 
-// The other commands: serve keeps servers, and those behind it are the child processes that the benchmarks start and measure.
+// commands are those that judge no targets. The benchmarks start baseline, read, produce and kit as child processes.
 var commands = map[string]func(ctx context.Context, args []string, out io.Writer) error{
 	"serve": serveCommand, "baseline": baselineCommand, "read": readCommand, "produce": produceCommand, "docs": docsCommand,
+	"features": featuresCommand, "kit": kitCommand,
 }
 
 func main() {
@@ -101,6 +102,6 @@ func dispatch(ctx context.Context, args []string, out io.Writer) error {
 		}
 	}
 	return errors.New("usage: bench [-quick] [-out FILE] all|drain|latency|idle|memory|skip|decode|exactly-once [flags], one workload as in drain-mixed or latency-500, " +
-		"json-path, cleanup, cleanup-tables, sustained, sustained-disk, serve or docs; " +
+		"features, cleanup, cleanup-tables, sustained, sustained-disk, serve or docs; " +
 		"-h after a command lists its flags")
 }

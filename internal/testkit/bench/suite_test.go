@@ -29,7 +29,7 @@ func TestNamesStandForBenchmarks(t *testing.T) {
 			t.Errorf("%s %v is %q, want %q", c.name, c.args, text, c.want)
 		}
 	}
-	if n := len(suiteOf("all", nil, false)); n != len(workloads)+len(latencyRates)+11 {
+	if n := len(suiteOf("all", nil, false)); n != len(workloads)+len(latencyRates)+10 {
 		t.Errorf("all are %d benchmarks", n)
 	}
 	for _, b := range suiteOf("all", nil, true) {
