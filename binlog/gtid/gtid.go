@@ -133,17 +133,23 @@ func (g GTID) AppendText(dst []byte) []byte {
 
 // Parse reads the forms of String. Blanks around the parts are allowed.
 func Parse(s string) (GTID, error) {
-	if match := mariaDBRangeText.FindStringSubmatch(strings.TrimSpace(s)); match != nil && match[2] == "" {
-		r, err := parseMariaDBRange(match)
-		return GTID{UUID: r.UUID, Number: r.Last}, err
-	}
-	if match := fileRangeText.FindStringSubmatch(strings.TrimSpace(s)); match != nil && match[1] == "" {
-		return parseOffset(match[3], match[4])
-	}
-	uuid, rest, ok := strings.Cut(s, ":")
-	if !ok {
+	// A comparison with Kafka can parse the position of every row, and a regular expression takes longer to fail than
+	// a row takes to publish. So each expression sees only text of its form: a MariaDB GTID has no colon, and the name of
+	// a binlog file has a dot.
+	uuid, rest, hasColon := strings.Cut(s, ":")
+	if !hasColon {
+		if match := mariaDBRangeText.FindStringSubmatch(strings.TrimSpace(s)); match != nil && match[2] == "" {
+			r, err := parseMariaDBRange(match)
+			return GTID{UUID: r.UUID, Number: r.Last}, err
+		}
 		return GTID{}, fmt.Errorf("%w: %s has no number after the UUID", ErrMalformed, excerpt(s))
 	}
+	if strings.Contains(uuid, ".") {
+		if match := fileRangeText.FindStringSubmatch(strings.TrimSpace(s)); match != nil && match[1] == "" {
+			return parseOffset(match[3], match[4])
+		}
+	}
+
 	var g GTID
 	var err error
 	if g.UUID, err = parseMySQLUUID(strings.TrimSpace(uuid)); err != nil {

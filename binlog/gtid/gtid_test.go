@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/testkit/instructions"
 )
 
 const (
@@ -84,5 +85,18 @@ func TestUUIDOrderIsByBytes(t *testing.T) {
 	}
 	if a.String() != uuidA {
 		t.Errorf("String = %s", a)
+	}
+}
+
+func TestInstructionsOfParse(t *testing.T) {
+	t.Parallel()
+	instructions.Check(t, instructions.Bound{Benchmark: "BenchmarkParse", Most: 2200})
+}
+
+func BenchmarkParse(b *testing.B) {
+	for b.Loop() {
+		if _, err := gtid.Parse(uuidA + ":1234567"); err != nil {
+			b.Fatal(err)
+		}
 	}
 }
