@@ -21,15 +21,31 @@ func (p *Publisher) withGzipAdviceLocked(err error, topic string, e entry) error
 		return err
 	}
 
-	// The compression stops once its output exceeds the limit, so a row that cannot fit holds the lock only briefly.
 	framing := aloneSize(e.bodySize()) - e.bodySize()
-	room := byteBudget(min(t.limits.maxMessage, p.opts.MaxRequestSize) - framing)
-	w := gzip.NewWriter(&room)
-	if _, full := w.Write(e.wire()); full != nil || w.Close() != nil {
+	if !p.gzipTrial.fits(e.wire(), min(t.limits.maxMessage, p.opts.MaxRequestSize)-framing) {
 		return err
 	}
 	tooLarge.FitsWithGzip = true
 	return tooLarge
+}
+
+// gzipTrial finds out whether data would fit into some space if it were compressed. It keeps its compressor, which
+// takes far longer to allocate than a small record takes to compress. The zero value is ready to use.
+type gzipTrial struct {
+	writer *gzip.Writer
+	room   byteBudget
+}
+
+// fits stops compressing once the output exceeds limit, so a row that cannot fit holds the caller's lock only briefly.
+func (g *gzipTrial) fits(data []byte, limit int) bool {
+	if g.writer == nil {
+		g.writer = gzip.NewWriter(nil)
+	}
+	g.room = byteBudget(limit)
+	g.writer.Reset(&g.room)
+
+	_, err := g.writer.Write(data)
+	return err == nil && g.writer.Close() == nil
 }
 
 // byteBudget is a writer that discards a number of bytes, and then fails.

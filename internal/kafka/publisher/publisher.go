@@ -64,6 +64,8 @@ type Publisher struct {
 	replacements    int    // those of them that replace poison records
 	unreportedHalts int    // halted partitions for which Hooks.Poisoned has not returned yet
 
+	gzipTrial gzipTrial // for the advice on a record that is too large
+
 	// An entry stores its table and rule as an index into origins.
 	origins       []origin
 	originIndexes map[origin]uint32
