@@ -110,8 +110,14 @@ func allFeatures() []feature {
 		{name: "dead-letters", about: "Every row becomes a dead letter", rows: fewer, run: (*trial).deadLetter},
 		{name: "dead-letters-redrive", about: "`dead-letter redrive`", rows: fewer, run: (*trial).redrive},
 
-		{name: "poll", about: "Polling, which marks each row", rows: changing, sets: []string{"source.mode=poll"}},
-		{name: "mark", about: "Binlog mode with `action: mark`", rows: changing, rules: rule("after_publish: {action: mark}")},
+		{
+			name: "poll", about: "Polling, which marks each row", rows: changing,
+			sets: []string{"source.mode=poll"}, run: (*trial).mark,
+		},
+		{
+			name: "mark", about: "Binlog mode with `action: mark`", rows: changing,
+			rules: rule("after_publish: {action: mark}"), run: (*trial).mark,
+		},
 
 		kit("outbox", "A transaction that writes an event"),
 		kit("inbox", "Consuming an event"),

@@ -114,6 +114,26 @@ func (t *trial) publish(ctx context.Context) (usage, error) {
 	return t.fill(ctx, t.topic, "run", "--until-caught-up")
 }
 
+// mark publishes the rows, and checks that the relay has also marked them.
+func (t *trial) mark(ctx context.Context) (usage, error) {
+	u, err := t.publish(ctx)
+	if err != nil {
+		return u, err
+	}
+	db, err := t.open()
+	if err != nil {
+		return u, err
+	}
+	defer db.Close()
+
+	var left int
+	err = db.QueryRowContext(ctx, "SELECT COUNT(*) FROM "+outboxOfBench+" WHERE status <> 'PUBLISHED'").Scan(&left)
+	if err == nil && left > 0 {
+		err = fmt.Errorf("%d rows are not marked", left)
+	}
+	return u, err
+}
+
 func (t *trial) replay(ctx context.Context) (usage, error) {
 	return t.fill(ctx, t.topic, "replay", "--since", "1h", "--yes")
 }
