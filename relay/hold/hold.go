@@ -16,8 +16,9 @@ import (
 )
 
 const (
-	// maxTopics is how many topics can be held. The records of further stalled topics stay in the sink.
-	maxTopics = 1000
+	// maxTopics is how many topics can be held, which is as many as the Ledger can tell apart. The records of further
+	// stalled topics stay in the sink and in the tracker, so all topics wait once either is full.
+	maxTopics = topicMask + 1
 	// turnRecords is how many records a queue releases before the next one has its turn.
 	turnRecords = 128
 

@@ -80,6 +80,24 @@ func TestTheReportNamesTheFirstRowWithoutASchema(t *testing.T) {
 	}
 }
 
+func TestTheTrackerPassesTwoThousandHeldTopics(t *testing.T) {
+	const topics = 2000
+	m := newModel(t, 2, t.TempDir(), &counts{})
+	m.holder = New(Options{
+		Dir: t.TempDir(), Disk: 1 << 30, Ledger: m.ledger, Moved: func(from, _ uint64) { m.tracker.Acked([]uint64{from}) },
+	})
+	defer m.holder.Close()
+	seq := m.tracker.Begin(checkpoint.Transaction{Ranges: []gtid.Range{{UUID: uuid, First: 1, Last: 1}}})
+	m.tracker.Published(seq, topics)
+	for i := range topics {
+		sandbox.Require(t, m.holder.Hold(Record{Seq: seq, Record: &router.Record{Topic: fmt.Sprint(i)}}, m.now))
+	}
+	m.tracker.Close(seq)
+	if n := m.tracker.InFlight(); n != 0 {
+		t.Errorf("%d transactions stay in the tracker, which the other topics would fill", n)
+	}
+}
+
 func TestTrimKeepsTheFirstRecordOfEachQueue(t *testing.T) {
 	m := newModel(t, 2, t.TempDir(), &counts{})
 	seq := m.tracker.Begin(checkpoint.Transaction{Ranges: []gtid.Range{{UUID: uuid, First: 1, Last: 1}}})

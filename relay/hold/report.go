@@ -38,7 +38,7 @@ type TopicReport struct {
 
 // Report returns the current queues, together with the stalls that the sink reported at the last Tend.
 func (h *Holder) Report() *Report {
-	r := &Report{Topics: map[string]TopicReport{}, sink: h.opts.Sink}
+	r := &Report{Topics: make(map[string]TopicReport, len(h.topics)), sink: h.opts.Sink}
 	if h.Idle() {
 		return r
 	}

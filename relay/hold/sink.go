@@ -69,6 +69,9 @@ const (
 	// stallCheckInterval is how often the sink's stalls are checked while there are any. It also limits how long the pump
 	// keeps Sink.mu while it waits for room in the sink.
 	stallCheckInterval = 50 * time.Millisecond
+	// topicsPerCheckInterval spaces the checks out when many topics are stalled. A check visits each of those topics
+	// while it keeps the pump waiting, so every so many topics add one stallCheckInterval to the pause between checks.
+	topicsPerCheckInterval = 100
 	// releaseBatchSize is how many records are released before Sink.mu is unlocked for the pump.
 	releaseBatchSize = 64
 )

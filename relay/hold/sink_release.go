@@ -42,6 +42,7 @@ func (h *Sink) runReleaser(ctx context.Context) {
 	defer tick.Stop()
 
 	unflushed := 0 // the number of records released since the last Flush
+	ticks := 0     // since the last Refresh
 	idle := true
 	for ctx.Err() == nil {
 		// While nothing is stalled or held, sleep without the ticker.
@@ -59,7 +60,10 @@ func (h *Sink) runReleaser(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 		case <-tick.C:
-			idle = h.Refresh()
+			// If the buffer is full, the pump is waiting anyway, and a Refresh may make room for it.
+			if ticks++; ticks > len(h.Report().Topics)/topicsPerCheckInterval || h.BufferFull() {
+				idle, ticks = h.Refresh(), 0
+			}
 		case <-h.wakeReleaser:
 		}
 
