@@ -28,7 +28,8 @@ import (
 
 // problemCollector collects the problems for one call of Relay.Status.
 type problemCollector struct {
-	opts *Options
+	opts     *Options
+	progress *activity // of the goroutine that takes the status
 	// purgedRowsErr is set if MySQL has purged the binlog of rows that wait for a stalled topic, so that the running
 	// session has their only copy. It is read once, so that all parts of the Status agree. It has two values:
 	//   - errWaitingRowsPurged: ending the stall would save the rows, and a restart would lose them.
@@ -51,6 +52,9 @@ type problemCollector struct {
 	waitingTopics           map[string]hold.TopicReport // by name
 }
 
+// step tells the watchdog that the status is making progress.
+func (c *problemCollector) step() { c.progress.enter(phaseWorking) }
+
 // withoutUnsafeSteps returns p without the steps that restart the session, while the waiting rows can still be saved.
 // With errPurgedRowsHalted it keeps those steps, because the advice is then to restart.
 func (c *problemCollector) withoutUnsafeSteps(p problem.Problem) problem.Problem {
@@ -69,6 +73,7 @@ func (c *problemCollector) addWithFlagsSet(problems ...problem.Problem) {
 
 // add adds problems, after it has added the relay's flags to their commands.
 func (c *problemCollector) add(problems ...problem.Problem) {
+	c.step()
 	for _, p := range problems {
 		if p.Code == problem.CheckpointFailing && len(p.Steps) == 0 && c.opts.Target.StoreInKafka {
 			// The code's default step is about backups that lock a MySQL table.
@@ -93,7 +98,7 @@ func (c *problemCollector) setReadiness(st *status.Status, reasons []blocker) {
 	st.Cause, st.Reason = firstReason(c.opts, st, reasons)
 
 	others := c.problems
-	c.problems = nil
+	c.problems = make([]problem.Problem, 0, len(reasons)+len(others))
 	for _, b := range reasons {
 		if b.Code != "" { // an instance that is still starting is not ready, but has no problem
 			c.add(b.Problem)
@@ -124,6 +129,7 @@ func (c *problemCollector) finish(st *status.Status) {
 	// List never returns nil, and gives every problem at least one step.
 	st.Problems = problem.List(st.Name, c.problems)
 	for i, p := range st.Problems {
+		c.step()
 		// WithFix adds the fix commands that can resolve the problem, and hides the manual steps that they replace.
 		st.Problems[i] = p.WithFix(c.opts.withFlags)
 		// WithAnswer suggests "fix --nothing-deleted", which would be wrong if rows are known to have been deleted.
@@ -195,6 +201,7 @@ func (c *problemCollector) addStallEffects(stall *status.Stall, list []problem.P
 	for i := range list {
 		p := &list[i]
 		// RowsWait is true if the problem's rows are only delayed, as in a stall or an outage, and need no repair.
+		// problem.Summary relies on this effect being the first.
 		if p.RowsWait() && p.Rows.Count > 0 {
 			p.Effects = slices.Insert(slices.Clone(p.Effects), 0, fmt.Sprintf("at least %s waiting, the oldest for %s",
 				quote.Counted(p.Rows.Count, "row is", "rows are"), quote.Span(p.Waited)))

@@ -83,6 +83,7 @@ func TestAPurgeThatIsNearIsTold(t *testing.T) {
 		if n := strings.Count(log.String(), warned); n != 1 {
 			t.Errorf("warned %d times", n)
 		}
+		g.options.Registerer.MustRegister(&status.Collector{Relay: g.relay})
 		if got := metric(t, g.options.Registerer, "outbox_relay_purge_near"); got != 1 {
 			t.Errorf("the metric is %v", got)
 		}

@@ -14,7 +14,6 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/rowlist"
-	"outbox-relay/internal/status"
 	"outbox-relay/internal/status/stored"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/table/rowid"
@@ -108,13 +107,6 @@ func (u *updatedRowRecorder) adviseIfUpdated(err error, row *binlog.Row) {
 			"an UPDATE has changed this row since its INSERT; to publish its final values, skip it and then run",
 			rowlist.PublishCommand(table))}
 	}
-}
-
-func countUpdated(st *status.Status) (rows int64) {
-	for _, u := range st.UpdatedRows {
-		rows += u.Rows
-	}
-	return rows
 }
 
 // duplicateWatch detects binlog rows that repeat earlier events or reuse their ids. It reports a problem, but the rows

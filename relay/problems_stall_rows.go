@@ -20,7 +20,7 @@ import (
 const (
 	// maxTypoDistance is how many edits a similar name may be away. Two swapped letters count as two edits.
 	maxTypoDistance = 2
-	// maxSimilarTopicSearches limits the work of one Status call, because up to a thousand topics can be stalled and each
+	// maxSimilarTopicSearches limits the work of one Status call, because thousands of topics can be stalled and each
 	// search compares up to a thousand names.
 	maxSimilarTopicSearches = 10
 )

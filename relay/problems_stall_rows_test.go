@@ -24,7 +24,8 @@ func (w writtenNames) Names() []string { return w.names }
 func stallProblemOf(topic sink.StalledTopic, written ...string) problem.Problem {
 	o := completed(Options{Commands: Commands{Flags: problem.Flags{Config: " --config c.yaml"}}})
 	o.Target.Cluster = clusterOf{writtenNames{names: written}}
-	found := &problemCollector{opts: o, waitingTopics: map[string]hold.TopicReport{topic.Name: {StalledTopic: topic}}}
+	found := &problemCollector{opts: o, progress: new(activity)}
+	found.waitingTopics = map[string]hold.TopicReport{topic.Name: {StalledTopic: topic}}
 	p := problem.New(problem.TopicStalled, "it does not exist", problem.Do("create it"))
 	p.Topic = topic.Name
 	found.add(p)

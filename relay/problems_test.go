@@ -22,7 +22,7 @@ func TestNoStepRestartsARelayThatHasTheOnlyCopy(t *testing.T) {
 	t.Parallel()
 	for _, onlyCopy := range []error{nil, errWaitingRowsPurged} {
 		st := &status.Status{Stall: &status.Stall{}}
-		found := &problemCollector{opts: completed(Options{}), purgedRowsErr: onlyCopy}
+		found := &problemCollector{progress: new(activity), opts: completed(Options{}), purgedRowsErr: onlyCopy}
 		found.add(problem.New(problem.TopicStalled, "topic late does not exist", problem.Do("create it")))
 		found.setStallEffect(spoolProblem(spool.ErrFull).After("all topics will soon wait, because "))
 		found.addWithFlagsSet((&HaltError{Poison: &poison.Poison{Reason: "too_large"}, command: "skip"}).problem(time.Now()))
@@ -46,7 +46,7 @@ func TestAFullDiskIsNotBlamedOnAKafkaOutage(t *testing.T) {
 			src: binlog.Status{Connected: true}, sink: sink.Stats{LastAnswer: time.Now().Add(-time.Minute)},
 			store: &checkpoint.Error{Err: errors.New("no save"), Passing: transient},
 		}
-		found := &problemCollector{opts: o}
+		found := &problemCollector{opts: o, progress: new(activity)}
 		found.setReadiness(st, activeBlockers(o, st, e))
 		if found.finish(st); len(st.Problems) != want || st.Problems[0].Code != problem.KafkaUnavailable {
 			t.Errorf("transient %t: %+v", transient, st.Problems)
@@ -70,9 +70,10 @@ func TestThreeDeniedTopicsAreOneProblemWithOneCount(t *testing.T) {
 	t.Parallel()
 	for _, acceptedBefore := range []bool{true, false} {
 		st := &status.Status{Stall: &status.Stall{OthersFlow: true, HeadroomSeconds: new(719.9 * 3600)}}
-		found := &problemCollector{opts: completed(Options{}), waitingTopics: map[string]hold.TopicReport{
+		found := &problemCollector{opts: completed(Options{}), progress: new(activity)}
+		found.waitingTopics = map[string]hold.TopicReport{
 			"a": {StalledTopic: sink.StalledTopic{OldestRow: sink.Row{Table: "shop.outbox", ID: "7"}}},
-		}}
+		}
 		for i, topic := range []string{"a", "b", "c"} {
 			st.Stall.Topics = append(st.Stall.Topics,
 				status.StalledTopic{Topic: topic, Rows: 50 + i, OldestSeconds: float64(30 + i), SkipCommand: "skip"})

@@ -97,6 +97,12 @@ func (r *Relay) setSession(s *session) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.session = s
+
+	var watched *activities
+	if s != nil {
+		watched = &s.activities
+	}
+	r.watchdog.session.Store(watched)
 }
 
 // currentSession returns nil unless the relay is active.

@@ -1,6 +1,7 @@
 package relay
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,6 +17,7 @@ import (
 // A relay that has deadlocked would keep its lease forever, so no standby would take over. The watchdog detects such a
 // "frozen" relay, releases the lease and makes Run return. Waiting for a server is not a freeze, however long it takes.
 // So the pump, the acknowledgements and the saver each declare whether they are working or waiting (activity).
+// A slow status is not a freeze either, so the watchdog follows the steps of a status instead of waiting for its end.
 
 // ErrFrozen is returned by Run when a part of the relay has stopped making progress although it is not waiting on a
 // server. The relay has given up the leader lease. Its goroutines may never end, so the process should exit.
@@ -61,52 +63,60 @@ func (a *activity) stuckPhase(last *uint64) phase {
 // activities are those of a session's goroutines.
 type activities struct{ pump, acks, saver activity }
 
-// watchdog decides whether a relay is frozen. Relay.supervise increments failedChecks every second, and
-// Relay.checkProgress resets the count while all parts make progress. A call of Status that hangs therefore counts too.
+// watchdog decides whether a relay is frozen. It takes no lock, because a frozen part could hold that lock.
 type watchdog struct {
-	failedChecks        atomic.Int32                  // seconds since progress was last seen
-	suspect             atomic.Pointer[string]        // the part that was stuck at the last finished Status call, or nil
+	session atomic.Pointer[activities] // of the current session, or nil
+	// status is the activity of watchStatus. Its status takes the locks of every part, so it stops if any of them has
+	// deadlocked. Other callers of Status do not count, because each new call would make progress up to that lock.
+	status activity
+	// idlePump is the pump's state before the latest status if that status found the relay idle, and otherwise 0.
+	idlePump            atomic.Uint64
 	unwatchedStatsCalls atomic.Int32                  // running calls of Sink.Stats; 0 with Target.WatchSink
 	frozen              atomic.Pointer[status.Status] // replaces the status once the relay has given up
 	tenure              atomic.Pointer[tenure]        // whose lease is to be given up
-	lastStates          [3]uint64                     // of the three activities; used only by Relay.stuckPart
+
+	last struct{ pump, acks, saver, status uint64 } // the states at the previous call of stuckPart
 }
 
-// checkProgress returns the status, and resets the watchdog's count unless a part is stuck.
-func (r *Relay) checkProgress() status.Status {
+// watchedStatus returns the status. It shows the watchdog the progress of that status, and whether the relay is idle.
+func (r *Relay) watchedStatus() status.Status {
 	w := &r.watchdog
-	st := r.Status()
-	if part := r.stuckPart(&st); part != "" {
-		w.suspect.Store(&part)
-	} else {
-		w.suspect.Store(nil)
-		w.failedChecks.Store(0)
+	s := r.currentSession()
+	var pump uint64
+	if s != nil {
+		pump = s.activities.pump.state.Load()
 	}
+
+	st := r.status(&w.status)
+
+	committing := s != nil && s.committer != nil && len(s.committer.commitSlot) > 0
+	if idle := s != nil && st.Ready && st.Sink.InFlightRecords == 0 && s.allowed() && !committing; !idle {
+		pump = 0
+	}
+	w.idlePump.Store(pump)
 	return st
 }
 
 // stuckPart names a part that has had work and has made no progress since the previous call, or returns "".
-func (r *Relay) stuckPart(st *status.Status) string {
-	s := r.currentSession()
-	if s == nil {
-		return ""
-	}
+func (w *watchdog) stuckPart(watchesSink bool) string {
+	a, last := cmp.Or(w.session.Load(), &activities{}), &w.last
+	pump, acks, saver := a.pump.stuckPhase(&last.pump), a.acks.stuckPhase(&last.acks), a.saver.stuckPhase(&last.saver)
+	statusCall := w.status.stuckPhase(&last.status)
 
-	a, last := &s.activities, &r.watchdog.lastStates
-	pump, acks, saver := a.pump.stuckPhase(&last[0]), a.acks.stuckPhase(&last[1]), a.saver.stuckPhase(&last[2])
-
-	// While the relay is idle, the sink has no reason to block the pump.
-	committing := s.committer != nil && len(s.committer.commitSlot) > 0
-	idle := st.Ready && st.Sink.InFlightRecords == 0 && s.allowed() && !committing
 	switch {
+	case w.unwatchedStatsCalls.Load() > 0: // Stats of a caller's own sink may take any time
+		return ""
 	case pump == phaseWorking:
 		return "the pump"
 	case acks == phaseWorking:
 		return "the handling of acknowledgements"
 	case saver == phaseWorking:
 		return "the checkpoint"
-	case pump == phaseInSink && idle && r.opts.Target.WatchSink:
+	// While the relay is idle, the sink has no reason to block the pump.
+	case pump == phaseInSink && w.idlePump.Load() == last.pump && watchesSink:
 		return "the publisher"
+	case statusCall == phaseWorking:
+		return "the status call"
 	}
 	return ""
 }
@@ -134,28 +144,24 @@ func (r *Relay) supervise(ctx context.Context) error {
 
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
-	w := &r.watchdog
-	for {
+	for failedChecks := 0; ; {
 		select {
 		case err := <-ended:
 			return err
 		case <-tick.C:
 		}
-		// Status may be waiting in the Stats method of a caller's own sink, which may take any time.
-		if w.unwatchedStatsCalls.Load() > 0 {
-			w.failedChecks.Store(0)
-		} else if w.failedChecks.Add(1) > frozenAfter {
-			return r.giveUp()
+
+		if part := r.watchdog.stuckPart(r.opts.Target.WatchSink); part == "" {
+			failedChecks = 0
+		} else if failedChecks++; failedChecks >= frozenAfter {
+			return r.giveUp(part)
 		}
 	}
 }
 
 // giveUp logs all stacks and releases the lease. It takes no lock that a frozen part could hold.
-func (r *Relay) giveUp() error {
-	w, part := &r.watchdog, "the status call"
-	if suspect := w.suspect.Load(); suspect != nil {
-		part = *suspect
-	}
+func (r *Relay) giveUp(part string) error {
+	w := &r.watchdog
 	err := fmt.Errorf("%w: %s has made no progress for %d s; restart it, and report the stacks in its log as a bug",
 		ErrFrozen, part, frozenAfter)
 	w.frozen.Store(&status.Status{
@@ -197,6 +203,7 @@ func (r *Relay) watchStatus(ctx context.Context) {
 	defer t.Stop()
 	loggedCause, loggedRole := status.CauseStarting, status.RoleStandby
 	warnedOfPurge := false
+	r.watchdog.status.enter(phaseWorking) // and never waiting, because the ticker is faster than the watchdog's
 	for {
 		select {
 		case <-ctx.Done():
@@ -204,7 +211,7 @@ func (r *Relay) watchStatus(ctx context.Context) {
 		case <-t.C:
 		}
 
-		s := r.checkProgress()
+		s := r.watchedStatus()
 
 		switch {
 		case s.PurgeNear != "" && !warnedOfPurge:

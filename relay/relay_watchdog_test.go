@@ -3,6 +3,7 @@ package relay_test
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -89,5 +90,82 @@ func TestTimeInACallersSinkDoesNotTripTheWatchdog(t *testing.T) {
 				g.mustStop()
 			})
 		})
+	}
+}
+
+// slowWatcher delays every status while its flag is set.
+type slowWatcher struct {
+	relay.BaseWatcher
+
+	slow *atomic.Bool
+}
+
+func (slowWatcher) Run(context.Context) {}
+
+func (w slowWatcher) Report(*status.Status) relay.Findings {
+	if w.slow.Load() {
+		time.Sleep(20 * time.Second)
+	}
+	return relay.Findings{}
+}
+
+// slowStatuses makes each status take 100 s, in five steps, while the returned flag is set.
+func slowStatuses(g *rig) *atomic.Bool {
+	slow := new(atomic.Bool)
+	g.options.Watchers = slices.Repeat([]relay.Watcher{slowWatcher{slow: slow}}, 5)
+	g.options.Target.WatchSink = true
+	return slow
+}
+
+func TestASlowStatusIsNoFreeze(t *testing.T) {
+	scenario(t, func(t *testing.T, g *rig) {
+		slow := slowStatuses(g)
+		g.start()
+		slow.Store(true)
+		after(10 * time.Minute)
+		slow.Store(false)
+		g.mustStop()
+	})
+}
+
+func TestASlowStatusHidesNoFrozenPump(t *testing.T) {
+	scenario(t, func(t *testing.T, g *rig) {
+		release, slow := blockAt(g, "before-publish"), slowStatuses(g)
+		g.start()
+		slow.Store(true)
+		after(35 * time.Second)
+		wantFrozen(t, g, "the pump")
+		slow.Store(false)
+		release()
+		after(time.Minute)
+	})
+}
+
+// Each scrape makes progress until it reaches the lock at which the earlier ones hang.
+func TestScrapesHideNoDeadlock(t *testing.T) {
+	scenario(t, func(t *testing.T, g *rig) {
+		release := blockAt(g, "stats")
+		g.options.Target.WatchSink = true
+		g.start()
+		for range 35 {
+			go g.relay.Status()
+			after(time.Second)
+		}
+		wantFrozen(t, g, "the status call")
+		release()
+		after(time.Minute)
+	})
+}
+
+func wantFrozen(t *testing.T, g *rig, part string) {
+	t.Helper()
+	select {
+	case err := <-g.done:
+		if !errors.Is(err, relay.ErrFrozen) || !strings.Contains(err.Error(), part) {
+			t.Errorf("Run returns %v", err)
+		}
+	default:
+		t.Errorf("%s is frozen, but the relay still runs", part)
+		g.cancel()
 	}
 }

@@ -8,8 +8,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/sink"
 	"outbox-relay/internal/status"
@@ -19,7 +17,7 @@ import (
 )
 
 // When a topic stalls, the operator needs to know how many rows are waiting, whether the other topics are still being
-// published, and how long that can continue. This file computes the answers for Relay.Status and for the metrics.
+// published, and how long that can continue. This file computes the answers for Relay.Status.
 //
 // A stalled topic is "isolated" if its records wait in the spool, where they block no other topic. That is not possible
 // with exactly-once delivery, or while no broker responds. In poll mode, most waiting rows stay in their tables, so the
@@ -30,7 +28,7 @@ import (
 func (s *stalls) waitingTopics() map[string]hold.TopicReport {
 	topics := map[string]hold.TopicReport{}
 	if s.holding != nil {
-		maps.Copy(topics, s.holding.Report().Topics)
+		topics = maps.Clone(s.holding.Report().Topics)
 	} else if s.sink != nil {
 		for _, t := range s.sink.Stalls() {
 			topics[t.Name] = hold.TopicReport{StalledTopic: t, Stalled: true}
@@ -228,47 +226,4 @@ func spoolProblem(err error) problem.Problem {
 	}
 	return problem.New(problem.PublishingStuck, fmt.Sprintf("the spool cannot be written: %v", err),
 		problem.Do("resolve the stall"), problem.Do("or make limits.spool_dir writable, and free space in it"))
-}
-
-// stallCollector exports Status.Stall as Prometheus metrics.
-type stallCollector struct{ status func() status.Status }
-
-var (
-	stalledRowsDesc = prometheus.NewDesc("outbox_relay_stalled_rows",
-		"Rows that have been read and wait for a stalled topic.", []string{"topic"}, nil)
-	stalledAgeDesc = prometheus.NewDesc("outbox_relay_stalled_age_seconds",
-		"Age of the oldest row that waits for a stalled topic.", []string{"topic"}, nil)
-	stallRoomDesc = prometheus.NewDesc("outbox_relay_stall_room_bytes",
-		"Spool space left for the rows of stalled topics; absent unless rows wait there.", nil, nil)
-	stallBlocksDesc = prometheus.NewDesc("outbox_relay_stall_blocks_others",
-		"1 while a topic is stalled and the other topics are not being published.", nil, nil)
-)
-
-// maxStalledLabels limits the number of topics that have their own series. The topics with the longest waits are kept.
-const maxStalledLabels = 1000
-
-func (stallCollector) Describe(ch chan<- *prometheus.Desc) {
-	for _, desc := range []*prometheus.Desc{stalledRowsDesc, stalledAgeDesc, stallRoomDesc, stallBlocksDesc} {
-		ch <- desc
-	}
-}
-
-func (c stallCollector) Collect(ch chan<- prometheus.Metric) {
-	gauge := func(desc *prometheus.Desc, value float64, labels ...string) {
-		ch <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, value, labels...)
-	}
-
-	summary := cmp.Or(c.status().Stall, &status.Stall{OthersFlow: true})
-	blocks := 1.0
-	if summary.OthersFlow {
-		blocks = 0
-	}
-	gauge(stallBlocksDesc, blocks)
-	if summary.RoomBytes != nil {
-		gauge(stallRoomDesc, float64(*summary.RoomBytes))
-	}
-	for _, t := range summary.Topics[:min(len(summary.Topics), maxStalledLabels)] {
-		gauge(stalledRowsDesc, float64(t.Rows), t.Topic)
-		gauge(stalledAgeDesc, t.OldestSeconds, t.Topic)
-	}
 }

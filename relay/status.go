@@ -8,13 +8,17 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/problem/rowlist"
 	"outbox-relay/internal/sink"
 	"outbox-relay/internal/status"
 	"outbox-relay/relay/standby"
 )
 
 // Status returns the current state. Safe for concurrent use; it takes only short locks.
-func (r *Relay) Status() status.Status {
+func (r *Relay) Status() status.Status { return r.status(new(activity)) }
+
+// status is Status. It shows each of its steps in progress, so that a slow call differs from one that hangs.
+func (r *Relay) status(progress *activity) status.Status {
 	if frozen := r.watchdog.frozen.Load(); frozen != nil {
 		return *frozen
 	}
@@ -28,7 +32,10 @@ func (r *Relay) Status() status.Status {
 		Name: r.opts.Name, Instance: r.opts.Instance, Role: status.RoleStandby, StartedAt: r.started,
 		PausedSince: r.pause.pausedSince(), LeaseHeld: lease.Held, LeaseErr: status.Sentence(lease.Err),
 	}
-	found := &problemCollector{opts: &r.opts, purgedRowsErr: r.purgedRowsError(), measurements: measurements{}}
+	found := &problemCollector{
+		opts: &r.opts, purgedRowsErr: r.purgedRowsError(), measurements: measurements{}, progress: progress,
+	}
+	found.step()
 	if h, since := r.halts.get(); h != nil {
 		halt := h.status()
 		halt.Since = since
@@ -51,6 +58,7 @@ func (r *Relay) Status() status.Status {
 	} else {
 		in := s.currentInput()
 		e := observations{src: in.Status(), sink: r.sinkStats(s), probe: r.standby.ProbeFailure(), lease: lease.Err}
+		found.step()
 		if !e.src.Connected && !lease.Held && lease.Err != nil {
 			e.src.LastError = lease.Err // nothing is read without the lease
 			e.src.Since = r.outageBegan(e.src.Since)
@@ -74,10 +82,12 @@ func (r *Relay) Status() status.Status {
 	st.Ready = st.Reason == ""
 	st.Tables = slices.Clone(r.opts.Tables)
 	st.Sink.Type, st.Sink.Brokers = r.opts.Target.Type, slices.Clone(r.opts.Target.Brokers)
+	var skipped rowlist.List
 	if c := r.history.last.Load(); c != nil {
-		found.earlyDeletes = c.EarlyDeletes
+		found.earlyDeletes, skipped = c.EarlyDeletes, c.Skipped
 	}
 	found.finish(&st)
+	st.RowProblems = r.metrics.rowProblems(st.Problems, skipped, r.opts.Target.DeadLetters.Reasons())
 	if s != nil && !lease.Held {
 		r.describeExpiredLease(&st)
 	}

@@ -5,18 +5,17 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"outbox-relay/internal/status"
 	"outbox-relay/internal/support/labels"
 )
 
 // metrics are the metrics of a Relay, which outlive its sessions. Those of sources and sinks last only one session. The
-// comment of a vector lists its labels.
+// comment of a vector lists its labels. status.Collector exports the gauges that are derived from the status.
 type metrics struct {
 	tables       labels.Bounded         // values of the label table
+	reasons      labels.Bounded         // values of the label reason that are read from dead letters
 	rows         *prometheus.CounterVec // table
 	aloneRows    *prometheus.CounterVec // table
 	snapshotRows *prometheus.CounterVec // table
@@ -42,6 +41,7 @@ func newMetrics(r *Relay, reg prometheus.Registerer) *metrics {
 	counter := func(name, help string) prometheus.Counter { return counters(name, help).WithLabelValues() }
 	m := &metrics{
 		tables:       labels.Bounded{Limit: 1000},
+		reasons:      labels.Bounded{Limit: 50},
 		rows:         counters("outbox_relay_rows_total", "Outbox rows read from the binlog or by polling.", "table"),
 		snapshotRows: counters("outbox_relay_snapshot_rows_total", "Existing rows read by a snapshot.", "table"),
 		unmatched:    counters("outbox_relay_unmatched_rows_total", "Rows that match no rule of their table.", "table"),
@@ -66,57 +66,7 @@ func newMetrics(r *Relay, reg prometheus.Registerer) *metrics {
 		Name: "outbox_relay_last_commit_timestamp_seconds", Help: "Commit time of the newest transaction read.",
 	}, func() float64 { return float64(m.lastCommit.Load()) / 1e6 })
 	reg.MustRegister(m.publishSeconds, lastCommit, &haltedCollector{&r.halts}, &lossCollector{&r.history.losses})
-	reg.MustRegister(stallCollector{r.Status})
-	reg.MustRegister(&rowProblemCollector{relay: r, tables: &m.tables, reasons: labels.Bounded{Limit: 50}})
-	registerStatusGauges(reg, r.Status)
 	return m
-}
-
-// registerStatusGauges registers the gauges that are derived from a Status.
-func registerStatusGauges(reg prometheus.Registerer, st func() status.Status) {
-	gauge := func(name, help string, labels prometheus.Labels, f func(status.Status) float64) {
-		o := prometheus.GaugeOpts{Name: name, Help: help, ConstLabels: labels}
-		reg.MustRegister(prometheus.NewGaugeFunc(o, func() float64 { return f(st()) }))
-	}
-	flag := func(b bool) float64 {
-		if b {
-			return 1
-		}
-		return 0
-	}
-	gauge("outbox_relay_updated_rows", "Rows with an unpublished UPDATE, until they are replayed or dismissed.", nil,
-		func(s status.Status) float64 { return float64(countUpdated(&s)) })
-	gauge("outbox_relay_lag_seconds",
-		"Age of the oldest unacknowledged transaction, or the replica's delay; 0 only while known to be caught up.",
-		nil, func(s status.Status) float64 { return s.LagSeconds })
-	gauge("outbox_relay_checkpoint_age_seconds", "Time since the stored checkpoint was last up to date.",
-		nil, func(s status.Status) float64 {
-			if s.Checkpoint.SavedAt.IsZero() {
-				return 0
-			}
-			return time.Since(s.Checkpoint.SavedAt).Seconds()
-		})
-	gauge("outbox_relay_parked_keys", "Keys whose records become dead letters until the earlier ones are redriven.",
-		nil, func(s status.Status) float64 { return float64(s.Sink.ParkedKeys) })
-	gauge("outbox_relay_snapshot_running", "1 while a snapshot is running; the binlog is not read meanwhile.",
-		nil, func(s status.Status) float64 { return flag(s.Snapshot != nil) })
-	gauge("outbox_relay_snapshot_remaining_rows", "Estimated rows that the snapshot has yet to read; 0 without one.",
-		nil, func(s status.Status) float64 {
-			if s.Snapshot == nil {
-				return 0
-			}
-			return max(float64(s.Snapshot.Remaining), 0)
-		})
-	for _, role := range []status.Role{status.RoleActive, status.RoleStandby} {
-		gauge("outbox_relay_role", "1 for this instance's current role.",
-			prometheus.Labels{"role": string(role)}, func(s status.Status) float64 { return flag(s.Role == role) })
-	}
-	gauge("outbox_relay_paused", "1 while an operator has paused publishing.",
-		nil, func(s status.Status) float64 { return flag(!s.PausedSince.IsZero()) })
-	gauge("outbox_relay_purge_near", "1 while the source may soon purge binlogs that a restart needs.",
-		nil, func(s status.Status) float64 { return flag(s.PurgeNear != "") })
-	gauge("outbox_relay_ready", "1 while /readyz returns 200.",
-		nil, func(s status.Status) float64 { return flag(s.Ready) })
 }
 
 // haltedCollector exports outbox_relay_halted only while the relay is halted.

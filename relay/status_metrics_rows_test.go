@@ -6,6 +6,7 @@ import (
 
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/rowlist"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/support/labels"
 )
 
@@ -14,22 +15,22 @@ func TestOnlyListedProblemsLabelTheAlerts(t *testing.T) {
 	skipped := rowlist.List{{Table: "a.b", Reasons: []rowlist.Reason{"null_key", "too_large"}}}
 	ofLetters := []string{"parked", "\xff", "third", "fourth"}
 
-	for code, want := range map[problem.Code][]rowProblem{
-		problem.PossibleLoss: {{reason: "purged"}},
-		problem.RowsPending:  {{table: "a.b"}},
-		problem.RowsSkipped:  {{reason: "null_key"}, {reason: "too_large"}},
-		problem.DeadLetters:  {{reason: "parked"}, {reason: "?"}, {reason: labels.Other}},
+	for code, want := range map[problem.Code][]status.RowProblem{
+		problem.PossibleLoss: {{Reason: "purged"}},
+		problem.RowsPending:  {{Table: "a.b"}},
+		problem.RowsSkipped:  {{Reason: "null_key"}, {Reason: "too_large"}},
+		problem.DeadLetters:  {{Reason: "parked"}, {Reason: "?"}, {Reason: labels.Other}},
 		problem.Paused:       nil,
 	} {
-		wanted := map[rowProblem]bool{}
+		wanted := map[status.RowProblem]bool{}
 		for _, series := range want {
-			series.code = code
+			series.Code = code
 			wanted[series] = true
 		}
 
-		c := rowProblemCollector{tables: &labels.Bounded{Limit: 2}, reasons: labels.Bounded{Limit: 2}}
+		c := metrics{tables: labels.Bounded{Limit: 2}, reasons: labels.Bounded{Limit: 2}}
 		p := problem.Problem{Code: code, Reason: "purged", Rows: problem.Rows{Table: "a.b"}}
-		if got := c.series([]problem.Problem{p, p}, skipped, ofLetters); !maps.Equal(got, wanted) {
+		if got := c.rowProblems([]problem.Problem{p, p}, skipped, ofLetters); !maps.Equal(got, wanted) {
 			t.Errorf("%s has the series %v, want %v", code, got, wanted)
 		}
 	}
@@ -38,8 +39,8 @@ func TestOnlyListedProblemsLabelTheAlerts(t *testing.T) {
 func TestAProblemWithoutAKnownReasonStillRaisesItsAlert(t *testing.T) {
 	t.Parallel()
 	for _, code := range []problem.Code{problem.PossibleLoss, problem.RowsSkipped, problem.DeadLetters} {
-		got := new(rowProblemCollector).series([]problem.Problem{{Code: code}}, nil, nil)
-		if !maps.Equal(got, map[rowProblem]bool{{code: code}: true}) {
+		got := new(metrics).rowProblems([]problem.Problem{{Code: code}}, nil, nil)
+		if !maps.Equal(got, map[status.RowProblem]bool{{Code: code}: true}) {
 			t.Errorf("%s has the series %v", code, got)
 		}
 	}

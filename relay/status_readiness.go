@@ -187,6 +187,7 @@ func sinkBlockers(patience time.Duration, st *status.Status, stats sink.Stats) (
 	if p, down := kafkaOutage(patience, st, stats); down {
 		found = append(found, blocking(status.CauseKafka, p))
 	}
+	found = slices.Grow(found, len(stats.Stalled))
 	for _, p := range stats.Stalled {
 		if p.Follows == nil {
 			p = p.Following([]problem.Code{problem.KafkaUnavailable}, problem.Implied)

@@ -259,7 +259,7 @@ func openRunner(
 	if err := runner.Open(sourceReg); err != nil {
 		return nil, err
 	}
-	sourceReg.MustRegister(buildInfo(), &status.Gauge{Status: runner.Status}, app.CertificateGauges{Runner: runner})
+	sourceReg.MustRegister(buildInfo(), &status.Collector{Relay: runner}, app.CertificateGauges{Runner: runner})
 	return runner, nil
 }
 

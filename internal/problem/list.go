@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
+	"strings"
 
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/support/stable"
@@ -29,21 +30,24 @@ func List(relay string, found []Problem) []Problem {
 	found = slices.Clone(found)
 	slices.SortStableFunc(found, func(a, b Problem) int { return cmp.Compare(urgencyRank(a.Code), urgencyRank(b.Code)) })
 
-	// An entry begins as a shallow copy of the caller's problem, so its slices are clipped or copied before every change.
-	// In all three maps, the integers are indexes into list.
-	list := []Problem{}
+	// Thousands of topics can be stalled at once, so a problem finds its entry through a map, and never by a search. In
+	// all maps, the integers are indexes into list.
+	list := make([]Problem, 0, len(found))
 	firstByCode := map[Code]int{}     // the entry that is, or includes, the first problem of each code
 	tables := map[string]int{}        // the entry of each failing or renamed table
 	otherTopics := map[int][]string{} // for a stalled topic's entry, the other topics that stall for the same reason
+	shared := firstEntries{}
 
 	for _, p := range found {
+		p.Includes, p.Effects = slices.Clip(p.Includes), slices.Clip(p.Effects) // an append must not reach the caller's
+
 		// Each case sets at to the entry that p joins or starts. A known cause takes precedence over a shared table, lock or
 		// remedy. For example, if one failed login makes the work on two tables fail, the list has one entry for the login,
 		// instead of an entry for each table.
 		at, explained := indexOfCause(p, firstByCode)
-		sameLock := slices.IndexFunc(list, func(other Problem) bool { return p.Locked && other.Locked })
-		sameFix := slices.IndexFunc(list, p.hasSameFix)
-		sameLogin := slices.IndexFunc(list, p.hasSameLogin)
+		sameLock := shared.indexOf(p.lock())
+		sameFix := shared.indexOf(p.broadStep(), p.serverFix())
+		sameLogin := shared.indexOf(p.failedUser())
 
 		switch same, listed := tables[p.Subject]; {
 		case explained:
@@ -60,9 +64,9 @@ func List(relay string, found []Problem) []Problem {
 			// p.Subject is the table's name. When several kinds of work fail on one table, they usually have a single cause. So
 			// unlike addEffect, this case takes p's Effects instead of p's own text, and does not add p's rows.
 			at = same
-			list[at].Includes = append(slices.Clip(list[at].Includes), p.Code)
+			list[at].Includes = append(list[at].Includes, p.Code)
 			list[at].Blocks = list[at].Blocks || p.Blocks
-			list[at].Effects = slices.Concat(list[at].Effects, p.Effects)
+			list[at].Effects = append(list[at].Effects, p.Effects...)
 		case sameLock >= 0:
 			// The locks are not compared, because a backup locks all tables, and so blocks several kinds of work on each table.
 			at = sameLock
@@ -77,8 +81,7 @@ func List(relay string, found []Problem) []Problem {
 				p.AsEffect, otherTopics[at] = Implied, append(otherTopics[at], p.Topic)
 			}
 			// If the entry now covers another topic, or a problem with a different first command, the entry's own command would
-			// resolve only a part of it. Put the step that resolves everything first. hasSameFix has checked that both problems
-			// have steps.
+			// resolve only a part of it. Put the step that resolves everything first. Problems without steps share no fix.
 			if p.stallsLike(list[at]) || p.Steps[0].Command != list[at].Steps[0].Command {
 				list[at].Steps = list[at].Steps.broadFirst()
 			}
@@ -93,6 +96,7 @@ func List(relay string, found []Problem) []Problem {
 		if _, seen := firstByCode[p.Code]; !seen {
 			firstByCode[p.Code] = at
 		}
+		shared.add(&list[at], at)
 	}
 
 	for at, topics := range otherTopics {
@@ -103,7 +107,7 @@ func List(relay string, found []Problem) []Problem {
 	list = slices.DeleteFunc(list, func(p Problem) bool { return p.Latent })
 	_, onlyCopy := firstByCode[OnlyCopy]
 	for i := range list {
-		list[i].dropErrorNumbers()
+		list[i].tidyTexts()
 		list[i].addDefaultStep(onlyCopy)
 	}
 
@@ -127,11 +131,6 @@ func (p *Problem) addDefaultStep(onlyCopy bool) {
 	p.Steps = Steps{advice}
 }
 
-// hasSameLogin reports whether both problems are caused by a failed login of the same user.
-func (p Problem) hasSameLogin(other Problem) bool {
-	return p.Login != nil && other.Login != nil && p.Login.User == other.Login.User
-}
-
 // asFailedLogin returns the entry to list for p, which is caused by a failed login. If p blocks publishing or reports
 // that MySQL is unavailable, the entry is p itself. Otherwise the relay is still publishing on its open connections, so
 // the entry is a warning about the login, with p as its effect.
@@ -143,30 +142,10 @@ func (p Problem) asFailedLogin() Problem {
 	}
 
 	if p.Login.BacksOff {
-		p.Effects = append(slices.Clip(p.Effects),
+		p.Effects = append(p.Effects,
 			"the relay waits up to 4 minutes between logins, but retries at once after a reload or when its files change")
 	}
 	return p
-}
-
-// hasSameFix reports whether one action resolves both problems. That is the case if both have a Broad step, or if the
-// first step of both is the same command for a server, such as a GRANT statement. Equal outbox-relay commands do not
-// count.
-//
-// A Broad step resolves every problem that has it, as granting all missing ACLs does. Two Broad steps are assumed to be
-// the same action, and are not compared.
-func (p Problem) hasSameFix(other Problem) bool {
-	// A problem that already has an id, such as a stored problem, is resolved by that id, so it must stay visible.
-	if len(p.Steps) == 0 || len(other.Steps) == 0 || p.ID != "" || other.ID != "" {
-		return false
-	}
-	if slices.ContainsFunc(p.Steps, isBroad) && slices.ContainsFunc(other.Steps, isBroad) {
-		return true
-	}
-
-	step := p.Steps[0]
-	_, isRelayCommand := commandName(step.Command)
-	return step.Kind == Fix && step.Command != "" && !isRelayCommand && step.Command == other.Steps[0].Command
 }
 
 func isBroad(step Step) bool { return step.Broad }
@@ -198,12 +177,23 @@ func formatTopics(topics []string) string {
 // ".
 var errorNumber = regexp.MustCompile(`(?:ERROR|Error|server error) \d{4}(?: \(\w{5}\))?: `)
 
-// dropErrorNumbers removes MySQL's error numbers from the texts of p. The log still has the numbers.
-func (p *Problem) dropErrorNumbers() {
-	p.What, p.Effects = errorNumber.ReplaceAllString(p.What, ""), slices.Clone(p.Effects)
-	for i, effect := range p.Effects {
-		p.Effects[i] = errorNumber.ReplaceAllString(effect, "")
+// tidyTexts removes MySQL's error numbers from the texts of p, and then the effects that repeat an earlier one. The log
+// still has the numbers.
+func (p *Problem) tidyTexts() {
+	effects, seen := p.Effects, map[string]bool{}
+	p.What, p.Effects = withoutErrorNumbers(p.What), nil
+	for _, effect := range effects {
+		if effect = withoutErrorNumbers(effect); !seen[effect] {
+			p.Effects, seen[effect] = append(p.Effects, effect), true
+		}
 	}
+}
+
+func withoutErrorNumbers(text string) string {
+	if !strings.Contains(text, "rror ") && !strings.Contains(text, "ERROR ") { // far cheaper than the expression
+		return text
+	}
+	return errorNumber.ReplaceAllString(text, "")
 }
 
 // urgency returns 0 for a problem that an operator should read first, and 1 for any other. It orders the finished list,
@@ -248,13 +238,13 @@ func (p *Problem) addEffect(effect Problem) {
 	}
 
 	p.Latent = false
-	p.Includes = slices.Concat(p.Includes, effect.Includes, []Code{effect.Code})
+	p.Includes = append(append(p.Includes, effect.Includes...), effect.Code)
 	p.Blocks = p.Blocks || effect.Blocks
 	p.Rows.Count += effect.Rows.Count
 	p.Waited = max(p.Waited, effect.Waited)
 
-	if text := cmp.Or(effect.AsEffect, effect.What); text != Implied && !slices.Contains(p.Effects, text) {
-		p.Effects = append(slices.Clip(p.Effects), text)
+	if text := cmp.Or(effect.AsEffect, effect.What); text != Implied {
+		p.Effects = append(p.Effects, text)
 	}
 }
 

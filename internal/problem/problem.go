@@ -111,9 +111,13 @@ var warningCodes = []Code{
 // Warnings returns the lines for the status field warnings. It takes the problems before [List] has merged them,
 // because a line has no effects.
 func Warnings(found []Problem) []string {
-	return Lines(slices.DeleteFunc(slices.Clone(found), func(p Problem) bool {
-		return !slices.Contains(warningCodes, p.Code)
-	}))
+	var warnings []Problem
+	for _, p := range found {
+		if slices.Contains(warningCodes, p.Code) {
+			warnings = append(warnings, p)
+		}
+	}
+	return Lines(warnings)
 }
 
 // After returns p with words prepended to What.

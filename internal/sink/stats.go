@@ -32,10 +32,10 @@ type Stats struct {
 	Silent bool
 }
 
-// AddStall adds p to Stalled. It appends to a copy, because the slice may belong to the sink.
-func (s *Stats) AddStall(p problem.Problem) { s.Stalled = append(slices.Clip(s.Stalled), p) }
+// AddStall adds p to Stalled. That slice belongs to the caller of Sink.Stats, so a sink must not keep it.
+func (s *Stats) AddStall(p problem.Problem) { s.Stalled = append(s.Stalled, p) }
 
-// AddWarning is like AddStall, for Warnings.
+// AddWarning adds p to Warnings. It appends to a copy, because the slice may belong to the sink.
 func (s *Stats) AddWarning(p problem.Problem) { s.Warnings = append(slices.Clip(s.Warnings), p) }
 
 // AddSchemaWait adds a stall for a topic that waits for its schema. It does not wait itself.

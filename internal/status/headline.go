@@ -35,7 +35,7 @@ func summary(s *Status, list []problem.Problem) string {
 	if len(list) == 0 {
 		return activity(s, list) + ". No problems."
 	}
-	text := activity(s, list) + ". " + quote.Count(len(list), "problem")
+	text := activity(s, list) + ". " + quote.Count(len(problem.Groups(list)), "problem")
 	waiting, absent, updated, exact := countRows(list)
 	atLeast := ""
 	if !exact {

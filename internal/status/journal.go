@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"slices"
+	"sort"
 	"sync"
 	"time"
 
@@ -48,6 +49,7 @@ type incident struct {
 	ofActive    bool      // it was last listed by the active instance
 	repairing   bool      // fix is working on it
 	dismissed   bool      // an operator has dismissed it under its present id
+	ended       bool      // it is no longer open, and the next update removes it
 }
 
 // Repair is the result of the work of fix on one problem.
@@ -124,33 +126,79 @@ func (j *Journal) duringRepair() bool {
 	return j.find(func(in *incident) bool { return in.repairing }) != nil
 }
 
-// update logs what has changed since the previous call. mu is held.
-func (j *Journal) update() {
-	st := j.status()
-	list := st.Problems
+// listing is one status, indexed so that an update takes no longer than reading the problems, of which there can be
+// thousands.
+type listing struct {
+	Status
 
-	for _, p := range list {
-		if p.Code != problem.StdoutOnly { // the user has asked for that
-			j.noteListed(p, list, st.Role == RoleActive)
+	ids      map[string]bool
+	included map[problem.Code]bool // the codes that are listed as effects of other problems
+	// stopped is set if the relay has stopped, and so does not run all of its checks. If only topics are stalled, the
+	// relay is publishing the others.
+	stopped bool
+}
+
+func newListing(st Status) *listing {
+	l := &listing{Status: st, ids: make(map[string]bool, len(st.Problems)), included: map[problem.Code]bool{}}
+	for _, p := range st.Problems {
+		l.ids[p.ID] = true
+		l.stopped = l.stopped || p.Code != problem.TopicStalled && slices.Contains(problem.Stops, p.Code)
+		for _, code := range p.Includes {
+			l.included[code] = true
 		}
 	}
-	for _, in := range slices.Clone(j.open) {
-		if !in.repairing && !in.isIn(list) {
-			j.noteUnlisted(in, &st, list)
+	return l
+}
+
+// split returns the incidents whose problems are listed, and the others.
+func (l *listing) split(open []*incident) (listed, unlisted []*incident) {
+	for _, in := range open {
+		if l.ids[in.ID] {
+			listed = append(listed, in)
+		} else {
+			unlisted = append(unlisted, in)
+		}
+	}
+	return listed, unlisted
+}
+
+// update logs what has changed since the previous call. mu is held.
+func (j *Journal) update() {
+	l := newListing(j.status())
+	j.open = slices.DeleteFunc(j.open, func(in *incident) bool { return in.ended })
+
+	listed, unlisted := l.split(j.open)
+	byID := make(map[string]*incident, len(listed))
+	for _, in := range listed {
+		byID[in.ID] = in
+	}
+	for _, p := range l.Problems {
+		in := byID[p.ID]
+		for i := 0; in == nil && i < len(unlisted); i++ {
+			if !l.ids[unlisted[i].ID] && unlisted[i].continuesAs(&p) {
+				in = unlisted[i]
+			}
+		}
+		if p.Code != problem.StdoutOnly { // the user has asked for that
+			j.noteListed(in, p, l.Role == RoleActive)
+		}
+	}
+
+	listed, unlisted = l.split(j.open)
+	slices.SortStableFunc(listed, func(a, b *incident) int { return a.changed.Compare(b.changed) })
+	for _, in := range unlisted {
+		if !in.repairing {
+			j.noteUnlisted(in, l, in.successorAmong(listed))
 		}
 	}
 }
 
-// noteListed logs p if it is new, or if it continues an incident under another id or code.
-func (j *Journal) noteListed(p problem.Problem, list []problem.Problem, active bool) {
-	in := j.find(func(in *incident) bool { return in.ID == p.ID })
-	if in == nil {
-		in = j.find(func(in *incident) bool { return !in.isIn(list) && in.continuesAs(p) })
-	}
-
+// noteListed logs p if it is new, or if it continues an incident under another id or code. in is the incident of p, or
+// nil if there is none yet.
+func (j *Journal) noteListed(in *incident, p problem.Problem, active bool) {
 	aboutMissingRows := problem.TraitsOf(p.Code).Missing != 0 && !p.Blocks
 	switch {
-	case in != nil && in.repairing, in == nil && j.duringRepair() && aboutMissingRows:
+	case in != nil && in.repairing, in == nil && aboutMissingRows && j.duringRepair():
 		return
 	case in == nil:
 		in = &incident{Problem: p, opened: time.Now(), changed: time.Now()}
@@ -168,32 +216,25 @@ func (j *Journal) logChange(previous string, in *incident) {
 	j.log.Warn("problem changed", append(in.attrs(), "previous", previous, "what", in.What, "next", seeStatus)...)
 }
 
-// noteUnlisted ends an incident whose problem has left the list, once that proves something.
-func (j *Journal) noteUnlisted(in *incident, st *Status, list []problem.Problem) {
-	underAnother := slices.ContainsFunc(list, func(p problem.Problem) bool { return slices.Contains(p.Includes, in.Code) })
-	// Several incidents can continue as one problem, such as two stalled topics of a table that has lost its rule. And
-	// the new problem can appear just before the old one leaves the list.
-	successor := j.find(func(next *incident) bool {
-		return next.isIn(list) && in.continuesAs(next.Problem) && in.lastListed.Sub(next.changed) < journalInterval/2
-	})
-
+// noteUnlisted ends an incident whose problem has left the list, once that proves something. successor may be nil.
+func (j *Journal) noteUnlisted(in *incident, st *listing, successor *incident) {
 	switch {
-	case underAnother:
+	case st.included[in.Code]:
 		in.lastListed, in.absentSince = time.Now(), time.Time{}
 	case successor != nil && !in.dismissed:
-		j.forget(in)
+		in.ended = true
 		j.logChange(in.ID, successor)
-	case !in.wasMeasured(st, list):
+	case !in.wasMeasured(st):
 		in.absentSince = time.Time{}
 	case in.absentSince.IsZero():
 		in.absentSince = time.Now()
 	case time.Since(in.absentSince) < resolvedAfter:
 	case in.ofActive && st.Role != RoleActive:
-		j.forget(in)
+		in.ended = true
 		j.log.Info("no longer following a problem, because another instance is active now",
 			"problem", in.ID, "code", string(in.Code))
 	case in.Code == problem.StandbyUnfit && st.Role == RoleActive: // only a standby runs those checks
-		j.forget(in)
+		in.ended = true
 		j.log.Info("no longer following a problem, because this instance is active now",
 			"problem", in.ID, "code", string(in.Code))
 	case in.dismissed:
@@ -204,7 +245,7 @@ func (j *Journal) noteUnlisted(in *incident, st *Status, list []problem.Problem)
 }
 
 func (j *Journal) resolve(in *incident, counts ...any) {
-	j.forget(in)
+	in.ended = true
 
 	ended := time.Now()
 	if !in.absentSince.IsZero() {
@@ -214,28 +255,31 @@ func (j *Journal) resolve(in *incident, counts ...any) {
 	j.log.Info("problem resolved", append(attrs, "listed_for", quote.Span(ended.Sub(in.opened)))...)
 }
 
-func (j *Journal) forget(in *incident) {
-	j.open = slices.DeleteFunc(j.open, func(other *incident) bool { return other == in })
-}
-
+// find returns the first open incident that matches, or nil.
 func (j *Journal) find(match func(*incident) bool) *incident {
-	if i := slices.IndexFunc(j.open, match); i >= 0 {
+	if i := slices.IndexFunc(j.open, func(in *incident) bool { return !in.ended && match(in) }); i >= 0 {
 		return j.open[i]
 	}
 	return nil
 }
 
-func (in *incident) isIn(list []problem.Problem) bool {
-	return slices.ContainsFunc(list, func(p problem.Problem) bool { return p.ID == in.ID })
+// successorAmong returns the incident that has taken the place of in, or nil. listed must be sorted by changed.
+//
+// Several incidents can continue as one problem, such as two stalled topics of a table that has lost its rule. And the
+// new problem can appear just before the old one leaves the list.
+func (in *incident) successorAmong(listed []*incident) *incident {
+	isRecent := func(i int) bool { return in.lastListed.Sub(listed[i].changed) < journalInterval/2 }
+	for _, next := range listed[sort.Search(len(listed), isRecent):] {
+		if in.continuesAs(&next.Problem) {
+			return next
+		}
+	}
+	return nil
 }
 
-// wasMeasured reports whether list, the problems of st, would have the incident's problem if its cause remained.
-func (in *incident) wasMeasured(st *Status, list []problem.Problem) bool {
-	// A relay that has stopped does not run all of its checks. If only topics are stalled, it is publishing the others.
-	hasStopped := slices.ContainsFunc(list, func(p problem.Problem) bool {
-		return p.Code != problem.TopicStalled && slices.Contains(problem.Stops, p.Code)
-	})
-	runsChecks := !hasStopped && (st.Ready || in.Blocks && st.Cause == CauseTopic)
+// wasMeasured reports whether st would list the incident's problem if its cause remained.
+func (in *incident) wasMeasured(st *listing) bool {
+	runsChecks := !st.stopped && (st.Ready || in.Blocks && st.Cause == CauseTopic)
 	// Only a save shows that the checkpoint store works again. A stall can hide the problem without ending it.
 	if in.Code == problem.CheckpointFailing && !st.Ready && !st.Checkpoint.SavedAt.After(in.lastListed) {
 		return false
@@ -248,7 +292,7 @@ func (in *incident) wasMeasured(st *Status, list []problem.Problem) bool {
 // continuesAs reports whether p, which has appeared in place of the incident's problem, is the same incident. An id
 // changes when a problem gains rows. Skipping a halt or a stall leaves a problem about the rows that were skipped. And
 // the rows of dead letters that have expired are listed as skipped.
-func (in *incident) continuesAs(p problem.Problem) bool {
+func (in *incident) continuesAs(p *problem.Problem) bool {
 	wasSkippable := in.Blocks && problem.TraitsOf(in.Code).Fixable
 	expired := in.Code == problem.DeadLetters && p.Code == problem.RowsSkipped
 	// A problem without a table may concern any table, and the table of a possible loss may be a pattern. A stall

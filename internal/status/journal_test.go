@@ -3,6 +3,7 @@ package status
 import (
 	"log/slog"
 	"regexp"
+	"strconv"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -258,4 +259,25 @@ func TestTheLogTellsEachIncidentFromStartToEnd(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestEachOfManyTopicsIsLoggedOnceWhenItStallsAndWhenItRecovers(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var stalls []problem.Problem
+		for i := range 2000 {
+			stalls = append(stalls, problem.Problem{ID: strconv.Itoa(i), Code: problem.TopicStalled, Blocks: true})
+		}
+		s := &story{}
+		s.journal = NewJournal(func() Status { return s.status }, slog.New(slog.NewTextHandler(&s.log, nil)))
+		s.stopped(CauseTopic, stalls...)
+		s.stopped(CauseTopic, stalls[:500]...)
+
+		count := func(text string) int { return strings.Count(s.log.String(), text) }
+		if opened, resolved := count("problem opened"), count("problem resolved"); opened != 2000 || resolved != 1500 ||
+			count("\n") != 3500 || len(s.journal.open) != 500 {
+			t.Errorf("%d opened and %d resolved in %d lines, and %d are kept",
+				opened, resolved, count("\n"), len(s.journal.open))
+		}
+	})
 }

@@ -1,4 +1,4 @@
-// Package status defines the body of /status, and derives from it what the terminal, the page, the gauge and the log
+// Package status defines the body of /status, and derives from it what the terminal, the page, the gauges and the log
 // show. The relay fills in a [Status], and everything else only reads it.
 package status
 
@@ -123,6 +123,15 @@ type Status struct {
 	Tables []string `json:"tables,omitempty"`
 	// Cleanup says what deleting waits for, and which binlog file it reads.
 	Cleanup cleanup.Status `json:"cleanup,omitzero"`
+	// RowProblems is the set of the series of outbox_relay_row_problems.
+	RowProblems map[RowProblem]bool `json:"-"`
+}
+
+// RowProblem has the labels of an alert about rows. The counters have the same reasons, but they outlast a problem, and
+// a restart resets them.
+type RowProblem struct {
+	Code          problem.Code
+	Reason, Table string
 }
 
 // Overview is the body of /status for a process with several relays.

@@ -206,15 +206,23 @@ func choose(o Options, r *http.Request) ([]Relay, error) {
 	if name == "" {
 		return o.Relays, nil
 	}
+	i, err := indexOfSource(o, overview(o).Sources, name)
+	if err != nil {
+		return nil, err
+	}
+	return o.Relays[i : i+1], nil
+}
+
+// indexOfSource finds the source with that name among the statuses of o.Relays.
+func indexOfSource(o Options, statuses []status.Status, name string) (int, error) {
 	var names []string
-	for _, one := range o.Relays {
-		s := one.Status()
+	for i, s := range statuses {
 		if s.Name == name || s.Entry == name || o.Name != "" && s.Name == o.Name+"-"+name {
-			return []Relay{one}, nil
+			return i, nil
 		}
 		names = append(names, s.Name)
 	}
-	return nil, fmt.Errorf("no source is called %q; there are %s", name, strings.Join(names, ", "))
+	return 0, fmt.Errorf("no source is called %q; there are %s", name, strings.Join(names, ", "))
 }
 
 func plain(w http.ResponseWriter, code int, text string) {

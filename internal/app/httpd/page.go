@@ -54,6 +54,9 @@ func (p page) Topics() []topicRow {
 		}
 		rows = append(rows, row)
 	}
+	if more := len(stalled) - mostTopics; more > 0 {
+		rows = append(rows, topicRow{topic{Name: "and " + number(float64(more)) + " more"}, true})
+	}
 	for _, t := range others.Topics() {
 		rows = append(rows, topicRow{topic: t})
 	}
@@ -67,17 +70,20 @@ type topicRow struct {
 
 // servePage shows one source, or an overview of several.
 func (h *history) servePage(w http.ResponseWriter, r *http.Request) {
-	chosen, err := choose(h.o, r)
-	if err != nil {
-		plain(w, http.StatusNotFound, err.Error())
-		return
-	}
 	p, trends := page{Title: h.o.Name, Version: h.o.Version, Process: h.o.Name}, h.current()
-	for i, one := range h.o.Relays {
-		if s := one.Status(); len(chosen) > 1 || s.Name == chosen[0].Status().Name {
-			p.Sources = append(p.Sources, source{s, trends[i]})
-		}
+	statuses := overview(h.o).Sources
+	for i, s := range statuses {
+		p.Sources = append(p.Sources, source{s, trends[i]})
 	}
+	if wanted := r.URL.Query().Get("source"); wanted != "" {
+		i, err := indexOfSource(h.o, statuses, wanted)
+		if err != nil {
+			plain(w, http.StatusNotFound, err.Error())
+			return
+		}
+		p.Sources = p.Sources[i : i+1]
+	}
+
 	name := "list.html"
 	if len(p.Sources) == 1 {
 		s := p.Sources[0]

@@ -43,7 +43,7 @@ func (p shownProblem) HasCommand() bool {
 
 // Problems returns the first of the list. MoreProblems counts the rest.
 func (s source) Problems() (shown []shownProblem) {
-	list := s.list()
+	list := problem.Summaries(s.list())
 	for _, p := range list[:min(len(list), mostProblems)] {
 		one := shownProblem{Problem: p}
 		one.What, one.Effects = display.Sentence(p.What), display.Effects(p, list)
@@ -56,7 +56,7 @@ func (s source) Problems() (shown []shownProblem) {
 	return shown
 }
 
-func (s source) MoreProblems() int { return max(len(s.list())-mostProblems, 0) }
+func (s source) MoreProblems() int { return max(len(problem.Groups(s.list()))-mostProblems, 0) }
 
 func (s source) Headline() string { return display.Sentence(status.Headline(&s.Status, s.list())) }
 

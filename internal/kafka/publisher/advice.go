@@ -41,13 +41,13 @@ func (s *settings) poisonOf(e *PoisonError) *poison.Poison {
 
 // stallProblem returns the problem that says since when a topic is stalled, why, and what to do. brokers is the number
 // of brokers in the cluster.
-func (s *settings) stallProblem(stall Stall, brokers int) problem.Problem {
+func (s *settings) stallProblem(stall Stall, commands admin.Commands, brokers int) problem.Problem {
 	where := stall.Topic
 	if n := len(stall.Partitions); n > 0 && stall.Reason != StallNotAuthorized { // an ACL covers the whole topic
 		where += fmt.Sprintf(" (%d of its partitions)", n)
 	}
 
-	p := s.stallCause(stall, brokers).After("topic " + where + " ")
+	p := s.stallCause(stall, commands, brokers).After("topic " + where + " ")
 	if !stall.Since.IsZero() {
 		p = p.After("stalled since " + quote.UTC(stall.Since) + ": ")
 	}
@@ -60,8 +60,7 @@ func (s *settings) stallProblem(stall Stall, brokers int) problem.Problem {
 }
 
 // stallCause returns the problem for the reason of a stall. Its text completes a sentence that begins with "topic X".
-func (s *settings) stallCause(stall Stall, brokers int) problem.Problem {
-	commands := s.conn.Commands(s.Brokers)
+func (s *settings) stallCause(stall Stall, commands admin.Commands, brokers int) problem.Problem {
 	create := problem.Run(problem.Fix, "create it with",
 		commands.CreateRowTopic(stall.Topic, int(s.CreateTopics.Partitions), brokers))
 	stalled := func(what string, steps ...problem.Step) problem.Problem {

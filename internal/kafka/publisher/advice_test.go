@@ -34,7 +34,7 @@ func TestAMissingTopicIsCreatedAsTheChecklistSays(t *testing.T) {
 		{"rows", 9, "--replication-factor 3 --config min.insync.replicas=2"},
 		{"dead", 3, "min.insync.replicas=2 --config retention.ms=2592000000 --config max.message.bytes=8388608"},
 	} {
-		p := s.stallProblem(Stall{Topic: c.topic, Reason: StallMissing}, c.brokers)
+		p := s.stallProblem(Stall{Topic: c.topic, Reason: StallMissing}, s.conn.Commands(s.Brokers), c.brokers)
 		if command := p.Steps[0].Command; !strings.HasSuffix(command, c.want) {
 			t.Errorf("topic %s on %d brokers: got %q, want it to end with %q", c.topic, c.brokers, command, c.want)
 		}
@@ -44,7 +44,7 @@ func TestAMissingTopicIsCreatedAsTheChecklistSays(t *testing.T) {
 // The relay stops reading at a poison record, unlike at any other stall.
 func TestAPoisonRecordStopsAllTopics(t *testing.T) {
 	t.Parallel()
-	p := new(settings).stallProblem(Stall{Topic: "rows", Reason: StallPoison}, 1)
+	p := new(settings).stallProblem(Stall{Topic: "rows", Reason: StallPoison}, admin.Commands{}, 1)
 	if flow := p.Impact(nil)[0]; !strings.Contains(flow, "new rows of all topics wait") {
 		t.Errorf("its impact is %q", flow)
 	}
@@ -52,7 +52,7 @@ func TestAPoisonRecordStopsAllTopics(t *testing.T) {
 
 func TestAnOversizedRowIsNotBlamedOnTheBrokersBeforeItsHalt(t *testing.T) {
 	t.Parallel()
-	stalled := new(settings).stallProblem(Stall{Topic: "rows", Reason: StallPoison}, 1)
+	stalled := new(settings).stallProblem(Stall{Topic: "rows", Reason: StallPoison}, admin.Commands{}, 1)
 	if steps := problem.List("relay", []problem.Problem{stalled})[0].Steps; strings.Contains(steps.Line(), "brokers") {
 		t.Errorf("the steps are %q", steps.Line())
 	}

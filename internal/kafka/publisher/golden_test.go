@@ -126,7 +126,7 @@ func addStall(tr *golden.Trouble, advisor *settings, stalled Stall, denied bool)
 		tr.Sink = &sink.Stats{Connected: []string{golden.Broker}, LastAnswer: golden.Began.Add(tr.Lasts)}
 	}
 
-	p := advisor.stallProblem(stalled, brokers)
+	p := advisor.stallProblem(stalled, advisor.conn.Commands(advisor.Brokers), brokers)
 	tr.Sink.Records, tr.Sink.OldestAge = tr.Sink.Records+rows, tr.Lasts
 	tr.Sink.Stalled = append(tr.Sink.Stalled, p)
 	tr.Stalls = append(tr.Stalls, sink.StalledTopic{

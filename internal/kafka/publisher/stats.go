@@ -51,8 +51,12 @@ func (p *Publisher) Stats() sink.Stats {
 	}
 	s.Silent = len(s.Connected) == 0 && s.LastErrorAt.After(s.LastAnswer) && errors.As(s.LastError, new(*conn.Error))
 
-	for _, stall := range s.Stalls {
-		s.Stalled = append(s.Stalled, p.opts.stallProblem(stall, s.Brokers))
+	if len(s.Stalls) > 0 {
+		commands := p.opts.conn.Commands(p.opts.Brokers) // may read the client's certificate, so not once for each topic
+		s.Stalled = make([]problem.Problem, len(s.Stalls))
+		for i, stall := range s.Stalls {
+			s.Stalled[i] = p.opts.stallProblem(stall, commands, s.Brokers)
+		}
 	}
 	return s.Stats
 }

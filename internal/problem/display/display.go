@@ -15,9 +15,10 @@ import (
 const maxProblems = 20
 
 // Problems writes each problem to b: its id and description, its effects, its steps and its section of the runbook,
-// followed by an empty line. Problems beyond maxProblems are only counted.
+// followed by an empty line. A group is written once, and problems beyond maxProblems are only counted.
 func Problems(b *strings.Builder, list []problem.Problem) {
 	line := Labelled(b, 0, 12)
+	list = problem.Summaries(list)
 	for _, p := range list[:min(len(list), maxProblems)] {
 		Message(line, p.ID, Sentence(p.What))
 

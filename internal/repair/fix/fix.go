@@ -186,16 +186,23 @@ func (j *Job) awaitCountedStatus(ctx context.Context) (*status.Status, error) {
 }
 
 // runEach works on the selected problems one after another, and reports whether the operator has more to do. It fetches
-// the status again before each problem, because resolving one problem may resolve others too.
+// the status again before each problem or group, because resolving one problem may resolve others too.
 //
 // unlisted has the selected problems that fix has found by itself. They count as open even if the relay does not list
 // them.
 func (j *Job) runEach(ctx context.Context, selected, unlisted []problem.Problem) (remains bool, _ error) {
 	var errs []error
-	for _, listed := range selected {
+	for _, group := range problem.Groups(selected) {
+		listed := group[0]
 		current, err := j.Relay.Status()
 		if err != nil || ctx.Err() != nil {
 			return remains, errors.Join(append(errs, err, context.Cause(ctx))...)
+		}
+
+		if len(group) > 1 {
+			open, err := j.leaveStallsOpen(current, group)
+			errs, remains = append(errs, err), remains || open
+			continue
 		}
 
 		p, open := findCurrentProblem(current, listed)

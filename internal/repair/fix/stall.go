@@ -27,6 +27,37 @@ import (
 //
 // In poll mode, the relay reads corrected rows by itself after a restart, so fix acts only with --give-up.
 
+const stallNeedsID = "fix works on a stalled topic only if you give it the problem's id"
+
+// leaveStallsOpen reports a group of stalled topics, and returns whether st still lists any of them. A group arises
+// only in a run without an id, which changes no stall. The operator is shown the group once, but each topic has a
+// result of its own.
+func (j *Job) leaveStallsOpen(st *status.Status, group []problem.Problem) (open bool, _ error) {
+	selected := map[string]bool{}
+	for _, p := range group {
+		selected[p.ID] = true
+	}
+	group = slices.DeleteFunc(slices.Clone(st.Problems), func(p problem.Problem) bool { return !selected[p.ID] })
+	if len(group) == 0 {
+		return false, nil
+	}
+
+	summary := problem.Summary(group)
+	j.Operator.ShowProblem(summary)
+	j.Operator.Say("The stalls stay open: " + stallNeedsID + ".")
+	j.Operator.ShowSteps(summary.Steps.Shown())
+
+	for _, p := range group {
+		r := Result{
+			Source: j.Config.Name, ID: p.ID, Code: p.Code, DryRun: j.DryRun, Why: stallNeedsID, Steps: p.Steps.Shown(),
+		}
+		if err := j.Operator.Report(r, nil); err != nil {
+			return true, err
+		}
+	}
+	return true, nil
+}
+
 // resolveStalledTopic resolves topic_stalled if all waiting rows have been corrected. With --give-up, it discards the
 // uncorrected rows. Often the topic's name is right and the topic only has to be created, in which case a skip would be
 // a mistake. So fix requires the problem's id, and examines the waiting rows before it skips them.
@@ -36,7 +67,7 @@ func (pr *problemRun) resolveStalledTopic(ctx context.Context) error {
 	case !pr.canSkipTopic(), pr.status.Snapshot != nil:
 		return pr.leaveToOperator()
 	case !pr.chosenByID():
-		return staysOpen("fix works on a stalled topic only if you give it the problem's id", pr.problem.Steps.Shown()...)
+		return staysOpen(stallNeedsID, pr.problem.Steps.Shown()...)
 	// If the relay is also halted, the halt is resolved first. With exactly-once delivery (haltAwaitsStall), the order is
 	// reversed: to leave the halt, the relay must commit its Kafka transaction, which it cannot do during the stall.
 	case pr.status.Halt != nil && !pr.haltAwaitsStall(), !pr.status.PausedSince.IsZero():

@@ -2,11 +2,14 @@ package fix
 
 import (
 	"context"
+	"fmt"
+	"strings"
 	"testing"
 	"time"
 
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/permit"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/rowlist"
 	"outbox-relay/internal/readback/verify"
 	"outbox-relay/internal/status"
@@ -120,5 +123,51 @@ func TestPolledRowsCountAsDiscardedOnlyOnceDismissed(t *testing.T) {
 				t.Errorf("%s: discarded %d, gave up: %t, error: %v", name, pr.discarded, pr.result.GaveUp, err)
 			}
 		})
+	}
+}
+
+// crowdedRelay lists many stalled topics, of which the first recover after the first status.
+type crowdedRelay struct {
+	*world
+
+	topics, recovering, statuses int
+	results                      []Result
+}
+
+func (r *crowdedRelay) Status() (*status.Status, error) {
+	var found []problem.Problem
+	for i := min(r.statuses, 1) * r.recovering; i < r.topics; i++ {
+		topic := fmt.Sprint("t", i)
+		create := problem.Run(problem.Fix, "run", "create "+topic)
+		found = append(found, problem.Problem{Code: problem.TopicStalled, Topic: topic, Steps: problem.Steps{create}})
+	}
+	r.statuses++
+	return &status.Status{Role: status.RoleActive, Problems: problem.List("", found)}, nil
+}
+
+func (r *crowdedRelay) Report(result Result, _ error) error {
+	r.results = append(r.results, result)
+	return nil
+}
+
+func TestManyStalledTopicsAreShownOnceAndReportedEach(t *testing.T) {
+	t.Parallel()
+	for recovering, says := range map[int]string{0: "1000 topics are stalled", 400: "600 topics are stalled", 1000: ""} {
+		r := &crowdedRelay{world: &world{}, topics: 1000, recovering: recovering}
+		job := Job{Config: &r.config, Relay: r, Source: r, Operator: r}
+		got, err := job.Run(t.Context())
+
+		open, said := 1000-recovering, r.said.String()
+		if err != nil || got.Remains != (open > 0) || r.statuses != 2 || len(r.results) != open {
+			t.Errorf("%d open: %+v, %v, after %d statuses and with %d results", open, got, err, r.statuses, len(r.results))
+		}
+		if !strings.HasPrefix(said, says) || strings.Count(said, "\n") > 3 {
+			t.Errorf("%d open: it said\n%s", open, said)
+		}
+		for i, result := range r.results {
+			if want := fmt.Sprint("run: create t", recovering+i); result.Closed || result.Steps.Line() != want {
+				t.Fatalf("result %d is %+v", i, result)
+			}
+		}
 	}
 }
