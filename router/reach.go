@@ -9,18 +9,18 @@ const maxCombinations = 4096
 //
 // A column has unlimited values, so an earlier rule with a condition on a column that r does not test never matches all
 // of r's rows. r is unreachable if the other rules match every combination of its values.
-func unreachable(r rule, earlier []rule) (by int, yes bool) {
+func unreachable(r *rule, earlier []*rule) (by int, yes bool) {
 	// Without its negated conditions r matches more rows, so the answer errs towards reachable.
-	r.when = slices.DeleteFunc(slices.Clone(r.when), func(c condition) bool { return c.negated })
+	when := slices.DeleteFunc(slices.Clone(r.when), func(c condition) bool { return c.negated })
 	total := 1
-	for _, c := range r.when {
+	for _, c := range when {
 		total *= len(c.values)
 		if total == 0 || total > maxCombinations {
 			return 0, false
 		}
 	}
-	row := make(map[string]string, len(r.when))
-	yes = everyCombination(r.when, row, func() bool {
+	row := make(map[string]string, len(when))
+	yes = everyCombination(when, row, func() bool {
 		for _, e := range earlier {
 			if e.matchesAll(row) {
 				by = e.index
@@ -47,8 +47,9 @@ func everyCombination(when []condition, row map[string]string, covered func() bo
 }
 
 // matchesAll reports whether r matches every row that has these values.
-func (r rule) matchesAll(row map[string]string) bool {
-	for _, c := range r.when {
+func (r *rule) matchesAll(row map[string]string) bool {
+	for i := range r.when {
+		c := &r.when[i]
 		v, known := row[c.id]
 		if !known {
 			return false

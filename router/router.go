@@ -81,7 +81,7 @@ func New(o Options) (*Router, error) {
 		if compiled.table == (TableName{}) {
 			continue // the table's name is invalid, which compileRule has reported
 		}
-		faults = append(faults, r.conflicts(compiled)...)
+		faults = append(faults, r.conflicts(&compiled)...)
 		r.rules = append(r.rules, compiled)
 	}
 	if len(faults) > 0 {
@@ -123,18 +123,23 @@ func (r *Router) rulesFor(name TableName, fold bool) *tableRules {
 }
 
 // conflicts returns the errors that arise between a rule and the earlier rules of its table.
-func (r *Router) conflicts(next rule) Faults {
+func (r *Router) conflicts(next *rule) Faults {
 	var faults Faults
-	var same []rule
-	for _, e := range r.rules {
-		if e.table.Covers(next.table, r.foldCase) {
+	same := make([]*rule, 0, len(r.rules))
+	covers := false
+	for i := range r.rules {
+		e := &r.rules[i]
+		if i == 0 || e.table != r.rules[i-1].table { // the rules of one table usually follow each other
+			covers = e.table.Covers(next.table, r.foldCase)
+		}
+		if covers {
 			same = append(same, e)
 		}
 	}
 
 	for _, e := range same {
-		if e.table.key(r.foldCase) == next.table.key(r.foldCase) &&
-			e.otherwise != "" && next.otherwise != "" && e.otherwise != next.otherwise {
+		if e.otherwise != "" && next.otherwise != "" && e.otherwise != next.otherwise &&
+			e.table.key(r.foldCase) == next.table.key(r.foldCase) {
 			faults = append(faults, Fault{next.index, "otherwise",
 				"differs from that of " + ruleName(e.index) + ", which names the same table"})
 			break
