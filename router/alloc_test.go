@@ -39,6 +39,9 @@ func TestRouteDoesNotAllocate(t *testing.T) {
 			Table: "app.outbox_events", Key: "{payload->>$.nothing|or:payload->$.*|upper|json}", Subject: "{@topic}-value",
 			PartitionKey: "{payload->$.total|topic}", WhenNot: map[string][]string{"payload->$.total": {router.Null}},
 		}},
+		"expanded payload": {{Table: "app.outbox_events", Preset: "debezium", Debezium: &debezium.Options{
+			Key: "aggregate_id", RouteBy: "aggregate_type", ValueConverter: "json-with-schema", ExpandJSON: true,
+		}}},
 		"binary event":      {{Table: "app.outbox_events", Preset: "cloudevents"}},
 		"structured event":  {{Table: "app.outbox_events", Preset: "cloudevents", CloudEvents: &router.CloudEvents{Mode: "structured", ID: "{id}", Source: "/s/{aggregate_type}", Type: "{event_type}", DataContentType: "application/json"}}},
 		"checked event":     {{Table: "app.outbox_events", Preset: "cloudevents", Value: `{{"p":{payload}}}`, CloudEvents: &router.CloudEvents{Mode: "structured", ID: "{id}", Source: "/s", Type: "{event_type}", DataContentType: "application/json"}}},

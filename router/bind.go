@@ -22,6 +22,7 @@ type Binding struct {
 	policy string // see tableRules
 	doubts []Doubt
 	read   []int // the columns that the rules use
+	slots  int   // the number of different references in the conditions
 }
 
 // Reads reports whether the rules use a column, for a condition or for the record.
@@ -79,7 +80,7 @@ func (r *Router) Bind(t *event.Table) (*Binding, error) {
 	}
 
 	b := &Binding{table: t, name: name.String(), ignore: rules.ignore, policy: rules.policy, id: idColumn(t)}
-	x := &binder{table: t, printer: &r.printer, name: b.name}
+	x := &binder{table: t, printer: &r.printer, name: b.name, slots: map[string]int{}}
 	for i := range rules.rules {
 		bound, at := x.bind(&rules.rules[i]), len(b.rules)
 		if len(bound.when) == 1 && bound.when[0].excludesTable() {
@@ -93,7 +94,7 @@ func (r *Router) Bind(t *event.Table) (*Binding, error) {
 		return nil, &bindErrors{x.errs}
 	}
 
-	b.doubts, b.read = x.doubts, x.read
+	b.doubts, b.read, b.slots = x.doubts, x.read, len(x.slots)
 	return b, nil
 }
 
@@ -132,6 +133,7 @@ type binder struct {
 	errs    []error
 	doubts  []Doubt
 	read    []int
+	slots   map[string]int // numbers the references of the conditions, by their text
 	printer *value.Printer
 }
 

@@ -21,6 +21,7 @@ type condition struct {
 
 type boundCondition struct {
 	ref                boundPart
+	slot               int // the same for all of the table's conditions on this reference
 	values             map[string]struct{}
 	listsNull, negated bool
 }
@@ -63,7 +64,12 @@ func (x *binder) condition(c condition) boundCondition {
 	if findColumn(x.table, c.key) >= 0 {
 		c.ref = part{column: c.key}
 	}
-	out := boundCondition{ref: x.part(c.field, c.ref), values: maps.Clone(c.values), negated: c.negated}
+	if _, numbered := x.slots[c.key]; !numbered {
+		x.slots[c.key] = len(x.slots)
+	}
+	out := boundCondition{
+		ref: x.part(c.field, c.ref), slot: x.slots[c.key], values: maps.Clone(c.values), negated: c.negated,
+	}
 	_, out.listsNull = c.values[Null]
 	delete(out.values, Null)
 	if out.ref.column < 0 {
@@ -95,27 +101,36 @@ func (c *boundCondition) excludesTable() bool {
 	return c.ref.literal != "" && listed == c.negated
 }
 
+// tested is the value of a reference in the current row. It is evaluated for the first condition that needs it.
+type tested struct {
+	evaluated bool
+	text      span // in rec.buf
+}
+
 // match returns the first rule whose conditions all hold, or nil. If a condition cannot be evaluated, match records the
 // error and returns that rule, because trying the next rule could send the row to the wrong topic.
 func (w *writer) match() *boundRule {
 	rules, rec := w.binding.rules, w.rec
-	var last *boundPart // the reference whose text is in rec.buf
-	var known, ok bool
+	slots := slices.Grow(w.router.tested[:0], w.binding.slots)[:w.binding.slots]
+	w.router.tested = slots
+	clear(slots)
 next:
 	for i := range rules {
 		for j := range rules[i].when {
 			c := &rules[i].when[j]
-			// Consecutive rules often test the same column, which is then decoded only once.
-			if last == nil || *last != c.ref {
-				rec.buf, last = rec.buf[:0], &c.ref
-				if known, ok = w.evaluate("when", last); !ok {
+			v := &slots[c.slot]
+			if !v.evaluated {
+				from := len(rec.buf)
+				known, ok := w.evaluate("when", &c.ref)
+				if !ok {
 					return &rules[i]
 				}
+				*v = tested{evaluated: true, text: span{from: from, to: len(rec.buf), null: !known}}
 			}
 
 			listed := c.listsNull
-			if known {
-				_, listed = c.values[string(rec.buf)]
+			if !v.text.null {
+				_, listed = c.values[string(rec.buf[v.text.from:v.text.to])]
 			}
 			if listed == c.negated {
 				continue next

@@ -16,3 +16,6 @@ func KeptTopics(r *Router) int { return len(r.topics.known) }
 
 // BufferSize gives the bytes that rec holds for itself.
 func BufferSize(rec *Record) int { return cap(rec.buf) + cap(rec.value) + cap(rec.scratch) }
+
+// SharedByRules gives the most columns that r has parsed for one row, and the references that the last row could test.
+func SharedByRules(r *Router) (documents, references int) { return len(r.documents), len(r.tested) }

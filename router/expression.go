@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"unicode/utf8"
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/value"
@@ -164,24 +163,15 @@ func (w *writer) evaluate(field string, p *boundPart) (known, ok bool) {
 
 // extract appends the result of a JSON path to the record's buffer.
 func (w *writer) extract(field string, column int, e *expression) (known, ok bool) {
-	rec, cell, col := w.rec, &w.cells[column], &w.binding.table.Columns[column]
-	from := len(rec.buf)
-
-	// JSON columns and valid UTF-8 are searched in place. Anything else is first converted to text.
-	var err error
-	if isJSON(col) && cell.State == event.CellValue {
-		rec.buf, known, err = w.router.paths.Binary(rec.buf, cell.Raw, e.path)
-	} else if e.inPlace && cell.State == event.CellValue && utf8.Valid(cell.Raw) {
-		rec.buf, known, err = w.router.paths.Text(rec.buf, cell.Raw, e.path)
-	} else if rec.scratch, known, ok = w.appendColumn(rec.scratch[:0], field, column); !known {
+	doc, ok := w.document(field, column, e.inPlace)
+	if doc == nil {
 		return false, ok
-	} else if isBinary(col) && !utf8.Valid(rec.scratch) {
-		err = errNotUTF8
-	} else {
-		rec.buf, known, err = w.router.paths.Text(rec.buf, rec.scratch, e.path)
 	}
+	var err error
+	rec, from := w.rec, len(w.rec.buf)
+	rec.buf, known, err = doc.Select(rec.buf, e.path)
 	if err != nil {
-		w.fail(field, column, ReasonInvalidJSON, "the JSON path cannot be applied to the column", err)
+		w.failPath(field, column, err)
 		return false, false
 	}
 

@@ -9,6 +9,7 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/jsonb"
 	"outbox-relay/router"
+	"outbox-relay/router/debezium"
 )
 
 // document is the cell of a JSON column.
@@ -142,6 +143,40 @@ func TestConditionsOnPathsAndNull(t *testing.T) {
 	}
 }
 
+// Rules share the parsed columns and the values of their references, but only within one row.
+func TestRulesShareWhatTheyReadOfARow(t *testing.T) {
+	t.Parallel()
+	latin := varchar("b")
+	latin.Collation = 8
+	var rules []router.Rule
+	for _, values := range [][2]string{{"1", "x"}, {"1", "é"}, {"2", "x"}, {"2", router.Null}, {router.Null, "x"}} {
+		rule := valueRule("{a->>$.v}{b->$**.v|or:a->$.v}{a->$.o}")
+		rule.When = map[string][]string{"a->>$.k": {values[0]}, "b->>$.k": {values[1]}}
+		rule.Otherwise = "ignore"
+		rules = append(rules, rule)
+	}
+	r, binding := prepare(t, table(varchar("a"), latin), rules...)
+	var rec router.Record
+	for _, c := range []struct {
+		a, b event.Cell
+		want string
+	}{
+		{text(`{"k":1,"v":"p","o":{"z":1,"y":2}}`), text("{\"k\":\"\xe9\",\"v\":3}"), `routed 1 p[3]{"y": 2, "z": 1}`},
+		{text(`{"k":3}`), text(`{"k":"x"}`), "ignored 0 "},
+		{text(`{"k":2,"v":4,"o":5}`), null, "routed 3 445"},
+		{text(`{"k":2,`), null, "rejected 0 "},
+		{text(`{"v":6,"o":7}`), text(`{"k":"x","v":8}`), "routed 4 6[8]7"},
+	} {
+		outcome, _ := r.Route(binding, []event.Cell{c.a, c.b}, meta, 0, &rec)
+		if got := fmt.Sprintf("%s %d %s", outcome, rec.Rule, rec.Value); got != c.want {
+			t.Errorf("%s and %s: got %q, want %q", c.a.Raw, c.b.Raw, got, c.want)
+		}
+	}
+	if documents, references := router.SharedByRules(r); documents != 2 || references != 2 {
+		t.Errorf("the rules use %d documents and %d references, want 2 of each", documents, references)
+	}
+}
+
 func TestTableThatAConditionExcludesNeedsNoColumns(t *testing.T) {
 	t.Parallel()
 	rule := router.Rule{Table: "app.%", When: map[string][]string{"a": {"1"}}}
@@ -227,6 +262,66 @@ func TestSubject(t *testing.T) {
 	}
 	if rule.Value, rule.Tombstone = "{nothing}", true; mustRoute(t, tbl, cells, rule).Subject != "" {
 		t.Error("a tombstone has a subject")
+	}
+}
+
+// order has about 360 bytes, in the form in which a JSON column prints it.
+const order = `{"id": 54321, "kind": "k100", "note": "deliver to the side door please", "lines": [` +
+	`{"sku": "SKU-0-54321", "price": 19.99, "quantity": 1}, {"sku": "SKU-1-54321", "price": 20.99, "quantity": 2}, ` +
+	`{"sku": "SKU-2-54321", "price": 21.99, "quantity": 3}], "total": 55555.56, ` +
+	`"customer": {"name": "Customer number 54321", "email": "c54321@example.com"}}`
+
+// rulesOn returns rules for the values k0, k1 and so on of a reference.
+func rulesOn(reference string, count int) (rules []router.Rule) {
+	for n := range count {
+		rule := valueRule("{payload}")
+		rule.When = map[string][]string{reference: {fmt.Sprint("k", n)}}
+		rules = append(rules, rule)
+	}
+	return rules
+}
+
+func BenchmarkTextPayload(b *testing.B) {
+	tbl := table(varchar("id"), varchar("kind"), varchar("payload"))
+	cells := []event.Cell{text("7"), text("k100"), text(order)}
+	preset := func(expand bool) []router.Rule {
+		return []router.Rule{{Table: valueRule("").Table, Preset: "debezium", Debezium: &debezium.Options{
+			Key: "id", RouteBy: "kind", ValueConverter: "json", ExpandJSON: expand,
+		}}}
+	}
+	for _, c := range []struct {
+		name  string
+		rules []router.Rule
+	}{
+		{"one-rule", []router.Rule{valueRule("{payload}")}},
+		{"200-rules-on-a-column", rulesOn("kind", 200)},
+		{"200-rules-on-a-path", rulesOn("payload->>'$.kind'", 200)},
+		{"debezium", preset(false)},
+		{"debezium-expanded", preset(true)},
+	} {
+		b.Run(c.name, func(b *testing.B) {
+			r, binding := prepare(b, tbl, c.rules...)
+			var rec router.Record
+			b.ReportAllocs()
+			for b.Loop() {
+				if _, err := r.Route(binding, cells, meta, 0, &rec); err != nil {
+					b.Fatal(err)
+				}
+			}
+		})
+	}
+}
+
+func BenchmarkNew(b *testing.B) {
+	for _, count := range []int{200, 2000} {
+		b.Run(fmt.Sprint(count, "-rules"), func(b *testing.B) {
+			rules := rulesOn("kind", count)
+			for b.Loop() {
+				if _, err := router.New(router.Options{Rules: rules}); err != nil {
+					b.Fatal(err)
+				}
+			}
+		})
 	}
 }
 

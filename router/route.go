@@ -66,6 +66,7 @@ func (r *Router) Route(b *Binding, cells []event.Cell, tx Meta, rowIndex int, re
 	rec.buf = rec.buf[:0] // match used the buffer for the values that it compared
 	switch {
 	case chosen == nil && b.ignore:
+		w.releaseDocuments()
 		return Ignored, nil
 	case chosen == nil:
 		// The row may still become a dead letter, which needs a key and a value. The table's last rule renders them.
@@ -85,6 +86,7 @@ func (r *Router) Route(b *Binding, cells []event.Cell, tx Meta, rowIndex int, re
 	}
 
 	w.fill(chosen, tx.Position, rowIndex)
+	w.releaseDocuments()
 	if w.poison == nil {
 		return Routed, nil
 	}
@@ -107,6 +109,7 @@ type writer struct {
 	rowSize      int64 // rowSize and rowLimit are 0 unless the row exceeds the limit
 	rowLimit     int64
 	poison       *Poison // the first error
+	loaded       int     // how many of the router's documents belong to this row
 }
 
 // noColumn is the column index of an error that does not concern one particular column.

@@ -32,7 +32,9 @@ type Router struct {
 	headerNames *interner // header names from spread columns
 	subjects    *interner
 	printer     value.Printer
-	paths       jsonpath.Evaluator
+	spreader    jsonpath.Evaluator // reformats the objects that are spread into headers
+	documents   []*document        // the columns that paths read; each row reuses them
+	tested      []tested           // the current row's values of the conditions' references, by slot
 }
 
 // tableRules are the rules of one table, in their order.

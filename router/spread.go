@@ -29,7 +29,7 @@ func (w *writer) spread(h *boundHeader) {
 	if h.normalized {
 		rec.scratch = append(rec.scratch[:0], text...)
 	} else {
-		rec.scratch, _, err = w.router.paths.Text(rec.scratch[:0], text, wholeDocument)
+		rec.scratch, _, err = w.router.spreader.Text(rec.scratch[:0], text, wholeDocument)
 	}
 
 	// A preset publishes the column without being asked, so a member must not take the place of the event's id or type.

@@ -3,7 +3,6 @@ package debezium
 // schema is the inferred schema of an expanded document. All are optional.
 type schema struct {
 	typ    string
-	name   string // of a struct, may be empty
 	fields []schemaField
 	width  int     // approximate size of the field names, in bytes
 	items  *schema // of an array
@@ -35,6 +34,15 @@ type inference struct {
 	// budget is how many more bytes of field names the output may have. Each object in an array gets the fields of all the
 	// others, so a small document can expand enormously. A document that spells out its fields never exhausts it.
 	budget int
+
+	schemas arena[schema]
+	fields  arena[schemaField]
+}
+
+func (in *inference) newSchema(typ string) *schema {
+	s := &in.schemas.take(1)[0]
+	s.typ = typ
+	return s
 }
 
 // spend charges one object of the schema to the budget and reports whether it fits.
@@ -44,8 +52,8 @@ func (in *inference) spend(s *schema) bool {
 }
 
 // schemaOf returns the schema of a value, or nil if the value is omitted. ok is false if the document cannot have a
-// schema. name is used for a struct.
-func (in *inference) schemaOf(name string, n *node) (s *schema, ok bool) {
+// schema.
+func (in *inference) schemaOf(n *node) (s *schema, ok bool) {
 	switch n.kind {
 	case nodeString:
 		return schemaString, true
@@ -66,19 +74,19 @@ func (in *inference) schemaOf(name string, n *node) (s *schema, ok bool) {
 		if len(n.members) == 0 {
 			return nil, true
 		}
-		items, ok := in.items(name, n)
+		items, ok := in.items(n)
 		if !ok {
 			return nil, false
 		}
-		return &schema{typ: "array", items: items}, true
+		s = in.newSchema("array")
+		s.items = items
+		return s, true
 	}
-	s = &schema{typ: "struct", name: name}
-	for _, m := range n.members {
-		full := string(m.name)
-		if name != "" {
-			full = name + "." + full
-		}
-		field, ok := in.schemaOf(full, m)
+	s = in.newSchema("struct")
+	s.fields = in.fields.take(len(n.members))[:0]
+	for i := range n.members {
+		m := &n.members[i]
+		field, ok := in.schemaOf(m)
 		if !ok || field != nil && len(m.name) == 0 { // Kafka Connect has no field without a name
 			return nil, false
 		}
@@ -91,10 +99,10 @@ func (in *inference) schemaOf(name string, n *node) (s *schema, ok bool) {
 
 // items returns the schema of an array's elements: that of the first non-null one or, for objects, the union of their
 // fields. fits checks that all elements have the same type.
-func (in *inference) items(name string, array *node) (s *schema, ok bool) {
+func (in *inference) items(array *node) (s *schema, ok bool) {
 	var first *node
-	for _, m := range array.members {
-		if m.kind != nodeNull {
+	for i := range array.members {
+		if m := &array.members[i]; m.kind != nodeNull {
 			first = m
 			break
 		}
@@ -103,14 +111,15 @@ func (in *inference) items(name string, array *node) (s *schema, ok bool) {
 		return schemaBytes, in.keepNull
 	}
 	if first.kind != nodeObject {
-		s, ok = in.schemaOf("", first)
+		s, ok = in.schemaOf(first)
 		return s, ok && s != nil
 	}
-	for _, m := range array.members {
+	for i := range array.members {
+		m := &array.members[i]
 		if m.kind != nodeObject {
 			continue
 		}
-		one, ok := in.schemaOf(name, m)
+		one, ok := in.schemaOf(m)
 		if !ok {
 			return nil, false
 		}
@@ -168,8 +177,8 @@ func (in *inference) fits(n *node, s *schema) bool {
 		if s.typ != "array" {
 			return false
 		}
-		for _, m := range n.members {
-			if !in.fits(m, s.items) {
+		for i := range n.members {
+			if !in.fits(&n.members[i], s.items) {
 				return false
 			}
 		}
@@ -189,27 +198,39 @@ func (in *inference) fits(n *node, s *schema) bool {
 	return false // nodeBig
 }
 
-// append appends the schema as the JsonConverter writes it, without the closing brace.
+// append appends the schema of a payload as the JsonConverter writes it, without the closing brace.
 func (s *schema) append(dst []byte) []byte {
+	return s.appendNamed(dst, append(make([]byte, 0, 256), payloadField...))
+}
+
+// appendNamed is append for any part of a payload. A struct's name is its path, such as payload.customer, and that
+// path starts again inside an array of arrays.
+func (s *schema) appendNamed(dst, name []byte) []byte {
 	dst = append(append(append(dst, `{"type":"`...), s.typ...), '"')
 	switch s.typ {
 	case "struct":
 		dst = append(dst, `,"fields":[`...)
-		for i := range s.fields {
+		prefix := name
+		if len(name) > 0 {
+			prefix = append(prefix, '.')
+		}
+		for i, f := range s.fields {
 			if i > 0 {
 				dst = append(dst, ',')
 			}
-			dst = append(s.fields[i].schema.append(dst), `,"field":`...)
-			dst = append(appendJSONString(dst, s.fields[i].name), '}')
+			dst = append(f.schema.appendNamed(dst, append(prefix, f.name...)), `,"field":`...)
+			dst = append(appendJSONString(dst, f.name), '}')
 		}
 		dst = append(dst, ']')
 	case "array":
-		dst = append(append(s.items.append(append(dst, `,"items":`...)), '}'), `,"optional":true`...)
-		return dst
+		if s.items.typ != "struct" {
+			name = name[len(name):]
+		}
+		dst = append(s.items.appendNamed(append(dst, `,"items":`...), name), '}')
 	}
 	dst = append(dst, `,"optional":true`...)
-	if s.name != "" {
-		dst = appendJSONString(append(dst, `,"name":`...), []byte(s.name))
+	if s.typ == "struct" && len(name) > 0 {
+		dst = appendJSONString(append(dst, `,"name":`...), name)
 	}
 	return dst
 }

@@ -13,7 +13,7 @@ type node struct {
 	double  float64
 	name    []byte // as a member of an object
 	text    []byte // of a string
-	members []*node
+	members []node
 }
 
 type nodeKind uint8
@@ -37,7 +37,7 @@ func (n *node) member(name []byte, next *int) *node {
 		if *next >= len(n.members) {
 			*next = 0
 		}
-		m := n.members[*next]
+		m := &n.members[*next]
 		*next++
 		if string(m.name) == string(name) {
 			return m
@@ -53,11 +53,11 @@ func (n *node) appendJSON(dst []byte, s *schema) []byte {
 		return appendJSONString(dst, n.text)
 	case nodeArray:
 		dst = append(dst, '[')
-		for i, m := range n.members {
+		for i := range n.members {
 			if i > 0 {
 				dst = append(dst, ',')
 			}
-			dst = m.appendJSON(dst, s.items)
+			dst = n.members[i].appendJSON(dst, s.items)
 		}
 		return append(dst, ']')
 	case nodeObject:
@@ -87,11 +87,11 @@ func (n *node) appendText(dst []byte, s *schema) []byte {
 		return append(dst, n.text...)
 	case nodeArray:
 		dst = append(dst, '[')
-		for i, m := range n.members {
+		for i := range n.members {
 			if i > 0 {
 				dst = append(dst, ", "...)
 			}
-			dst = m.appendText(dst, s.items)
+			dst = n.members[i].appendText(dst, s.items)
 		}
 		return append(dst, ']')
 	case nodeObject:

@@ -3,7 +3,8 @@ package debezium
 import (
 	"math"
 	"strconv"
-	"unicode/utf8"
+
+	"outbox-relay/internal/mysql/jsonpath"
 )
 
 // Limits of Jackson. A document beyond them is not expanded.
@@ -20,23 +21,28 @@ const maxNodes = 1 << 20
 // parser reads JSON as Jackson does, from text that starts with a brace or a bracket. It ignores text after the
 // document.
 type parser struct {
-	text  []byte
-	at    int
-	nodes int
+	doc       jsonpath.Document
+	nodes     arena[node]
+	count     int // of the document's nodes
+	inference inference
 }
 
-// forget drops the reference to the text.
-func (p *parser) forget() { p.text = nil }
+// forget ends the use of what expand has returned, and drops the references to the text.
+func (p *parser) forget() {
+	p.doc.Release()
+	p.nodes.reset()
+	p.inference.schemas.reset()
+	p.inference.fields.reset()
+}
 
 // expand parses a payload and infers its schema. root is nil if the payload is to be published unchanged: it is not a
 // valid document, or Kafka Connect's schemas cannot describe it. An array is returned only if it is empty.
 func (p *parser) expand(text []byte, keepNull bool) (root *node, s *schema) {
-	if len(text) == 0 || text[0] != '{' && text[0] != '[' {
+	if len(text) == 0 || text[0] != '{' && text[0] != '[' || p.doc.ParsePrefix(text, maxDepth) < 0 {
 		return nil, nil
 	}
-	*p = parser{text: text}
-	root = p.value(0)
-	if root == nil {
+	root, p.count = &p.nodes.take(1)[0], 1
+	if !p.read(root, p.doc.Root()) {
 		return nil, nil
 	}
 	if root.kind == nodeArray {
@@ -45,147 +51,75 @@ func (p *parser) expand(text []byte, keepNull bool) (root *node, s *schema) {
 		}
 		return root, nil
 	}
-	in := inference{keepNull: keepNull, budget: 1<<20 + 4*len(text)}
-	s, ok := in.schemaOf(payloadField, root)
+	in := &p.inference
+	in.keepNull, in.budget = keepNull, 1<<20+4*len(text)
+	s, ok := in.schemaOf(root)
 	if !ok || !in.fits(root, s) {
 		return nil, nil
 	}
 	return root, s
 }
 
-func (p *parser) skipSpace() {
-	for p.at < len(p.text) {
-		switch p.text[p.at] {
-		case ' ', '\t', '\n', '\r':
-			p.at++
-		default:
-			return
-		}
+// read fills an empty node, and reports whether the value is within the limits.
+func (p *parser) read(n *node, v jsonpath.Value) bool {
+	switch v.Kind() {
+	case jsonpath.Object:
+		n.kind = nodeObject
+		return p.readMembers(n, v)
+	case jsonpath.Array:
+		n.kind = nodeArray
+		return p.readMembers(n, v)
+	case jsonpath.Number:
+		return n.readNumber(v.Raw())
+	case jsonpath.String:
+		n.kind, n.text = nodeString, v.Text()
+	case jsonpath.True:
+		n.kind, n.integer = nodeBool, 1
+	case jsonpath.False:
+		n.kind = nodeBool
+	case jsonpath.Null:
+		n.kind = nodeNull
 	}
+	return true
 }
 
-func (p *parser) peek() byte {
-	if p.at < len(p.text) {
-		return p.text[p.at]
+// readMembers reads the children of an object or array. A repeated name keeps its first position and its last value.
+func (p *parser) readMembers(n *node, v jsonpath.Value) bool {
+	length := v.Len()
+	p.count += length
+	if p.count > maxNodes {
+		return false
 	}
-	return 0
-}
-
-// value reads one value. It returns nil if the value is invalid.
-func (p *parser) value(depth int) *node {
-	p.nodes++
-	if p.nodes > maxNodes {
-		return nil
-	}
-	p.skipSpace()
-	switch c := p.peek(); {
-	case c == '{' && depth < maxDepth:
-		return p.object(depth)
-	case c == '[' && depth < maxDepth:
-		return p.array(depth)
-	case c == '"':
-		text, ok := p.string()
-		if !ok {
-			return nil
-		}
-		return &node{kind: nodeString, text: text}
-	case c == '-' || c >= '0' && c <= '9':
-		return p.number()
-	}
-	for _, w := range words {
-		if len(p.text)-p.at >= len(w.text) && string(p.text[p.at:p.at+len(w.text)]) == w.text {
-			p.at += len(w.text)
-			return &node{kind: w.kind, integer: w.value}
-		}
-	}
-	return nil
-}
-
-var words = []struct {
-	text  string
-	kind  nodeKind
-	value int64
-}{{"null", nodeNull, 0}, {"true", nodeBool, 1}, {"false", nodeBool, 0}}
-
-func (p *parser) array(depth int) *node {
-	n := &node{kind: nodeArray}
-	p.at++
-	p.skipSpace()
-	if p.peek() == ']' {
-		p.at++
-		return n
-	}
-	for {
-		m := p.value(depth + 1)
-		if m == nil {
-			return nil
-		}
-		n.members = append(n.members, m)
-		p.skipSpace()
-		switch p.peek() {
-		case ',':
-			p.at++
-		case ']':
-			p.at++
-			return n
-		default:
-			return nil
-		}
-	}
-}
-
-// object reads an object. A repeated name keeps its first position and its last value.
-func (p *parser) object(depth int) *node {
-	n := &node{kind: nodeObject}
-	p.at++
-	p.skipSpace()
-	if p.peek() == '}' {
-		p.at++
-		return n
-	}
+	n.members = p.nodes.take(length)[:0]
 	var known memberIndex
-	for {
-		p.skipSpace()
-		if p.peek() != '"' {
-			return nil
+	for child := range v.Children() {
+		var name []byte
+		at := -1
+		if n.kind == nodeObject {
+			name = child.Name().Text()
+			at = known.find(n.members, name)
 		}
-		name, ok := p.string()
-		p.skipSpace()
-		if !ok || len(name) > maxName || p.peek() != ':' {
-			return nil
-		}
-		p.at++
-		m := p.value(depth + 1)
-		if m == nil {
-			return nil
-		}
-		m.name = name
-		if i := known.find(n.members, name); i >= 0 {
-			n.members[i] = m
+		if at < 0 {
+			at, n.members = len(n.members), n.members[:len(n.members)+1]
 		} else {
-			n.members = append(n.members, m)
+			n.members[at] = node{}
 		}
-		p.skipSpace()
-		switch p.peek() {
-		case ',':
-			p.at++
-		case '}':
-			p.at++
-			return n
-		default:
-			return nil
+		n.members[at].name = name
+		if len(name) > maxName || !p.read(&n.members[at], child) {
+			return false
 		}
 	}
+	return true
 }
 
 // memberIndex finds the members of a growing object. It switches to a map once there are many.
 type memberIndex struct{ byName map[string]int }
 
-func (p *memberIndex) find(members []*node, name []byte) int {
+func (p *memberIndex) find(members []node, name []byte) int {
 	const few = 16
 	if len(members) <= few {
-		for i, m := range members {
-			if string(m.name) == string(name) {
+		for i := range members {
+			if string(members[i].name) == string(name) {
 				return i
 			}
 		}
@@ -203,142 +137,33 @@ func (p *memberIndex) find(members []*node, name []byte) int {
 	return -1
 }
 
-// string reads a string without its quotes, undoing the escapes.
-func (p *parser) string() ([]byte, bool) {
-	p.at++
-	from := p.at
-	for ; p.at < len(p.text); p.at++ {
-		switch c := p.text[p.at]; {
-		case c == '"':
-			p.at++
-			return p.text[from : p.at-1], true
-		case c == '\\':
-			return p.escaped(append([]byte(nil), p.text[from:p.at]...))
-		case c < ' ':
-			return nil, false
+// readNumber fills an empty node, and reports whether Jackson accepts the number.
+func (n *node) readNumber(text []byte) bool {
+	digits, whole := 0, true
+	for _, c := range text {
+		if c >= '0' && c <= '9' {
+			digits++
+		} else if c != '-' {
+			whole = false
 		}
 	}
-	return nil, false
-}
+	if digits > maxNumber {
+		return false
+	}
 
-// escaped continues a string at its first escape. out holds what has been read so far.
-func (p *parser) escaped(out []byte) ([]byte, bool) {
-	for p.at < len(p.text) {
-		c := p.text[p.at]
-		p.at++
-		switch {
-		case c == '"':
-			return out, true
-		case c < ' ':
-			return nil, false
-		case c != '\\':
-			out = append(out, c)
-			continue
-		}
-		c = p.peek()
-		p.at++
-		switch c {
-		case '"', '\\', '/':
-			out = append(out, c)
-		case 'b':
-			out = append(out, '\b')
-		case 'f':
-			out = append(out, '\f')
-		case 'n':
-			out = append(out, '\n')
-		case 'r':
-			out = append(out, '\r')
-		case 't':
-			out = append(out, '\t')
-		case 'u':
-			r, ok := p.unit()
-			if ok && r >= 0xd800 && r < 0xe000 { // a lone surrogate cannot be written as UTF-8
-				var low rune
-				if ok = r < 0xdc00 && p.peek() == '\\'; ok {
-					p.at++
-					if ok = p.peek() == 'u'; ok {
-						p.at++
-						low, ok = p.unit()
-						ok = ok && low >= 0xdc00 && low < 0xe000
-					}
-				}
-				r = 0x10000 + (r-0xd800)<<10 + (low - 0xdc00)
-			}
-			if !ok {
-				return nil, false
-			}
-			out = utf8.AppendRune(out, r)
-		default:
-			return nil, false
-		}
-	}
-	return nil, false
-}
-
-// unit reads four hexadecimal digits.
-func (p *parser) unit() (rune, bool) {
-	if len(p.text)-p.at < 4 {
-		return 0, false
-	}
-	n, err := strconv.ParseUint(string(p.text[p.at:p.at+4]), 16, 16)
-	p.at += 4
-	return rune(n), err == nil
-}
-
-// number reads a number by JSON's grammar.
-func (p *parser) number() *node {
-	from, count := p.at, 0
-	digits := func() bool {
-		start := p.at
-		for p.peek() >= '0' && p.peek() <= '9' {
-			p.at++
-		}
-		count += p.at - start
-		return p.at > start
-	}
-	if p.peek() == '-' {
-		p.at++
-	}
-	first := p.peek()
-	start := p.at
-	if !digits() || first == '0' && p.at-start > 1 {
-		return nil
-	}
-	whole := true
-	if p.peek() == '.' {
-		p.at++
-		whole = false
-		if !digits() {
-			return nil
-		}
-	}
-	if p.peek() == 'e' || p.peek() == 'E' {
-		p.at++
-		whole = false
-		if p.peek() == '+' || p.peek() == '-' {
-			p.at++
-		}
-		if !digits() {
-			return nil
-		}
-	}
-	if count > maxNumber {
-		return nil
-	}
-	text := string(p.text[from:p.at])
+	var err error
 	if !whole {
-		f, err := strconv.ParseFloat(text, 64)
-		if err != nil || math.IsInf(f, 0) {
-			return nil
-		}
-		return &node{kind: nodeDouble, double: f}
+		n.kind = nodeDouble
+		n.double, err = strconv.ParseFloat(string(text), 64)
+		return err == nil
 	}
-	n, err := strconv.ParseInt(text, 10, 64)
-	switch {
+	switch n.integer, err = strconv.ParseInt(string(text), 10, 64); {
 	case err != nil:
-		return &node{kind: nodeBig}
-	case n >= math.MinInt32 && n <= math.MaxInt32:
-		return &node{kind: nodeInt, integer: n}
+		n.kind = nodeBig
+	case n.integer >= math.MinInt32 && n.integer <= math.MaxInt32:
+		n.kind = nodeInt
+	default:
+		n.kind = nodeLong
 	}
-	return &node{kind: nodeLong, integer: n}
+	return true
 }

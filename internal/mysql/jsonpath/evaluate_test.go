@@ -2,6 +2,7 @@ package jsonpath_test
 
 import (
 	"encoding/json"
+	"fmt"
 	"strings"
 	"testing"
 
@@ -17,11 +18,32 @@ func parse(tb testing.TB, text string) *jsonpath.Path {
 	return p
 }
 
+func selectBinary(e *jsonpath.Evaluator, doc []byte, p *jsonpath.Path) ([]byte, bool, error) {
+	defer e.Release()
+	e.LoadBinary(doc)
+	return e.Select(nil, p)
+}
+
 func TestNumbersInTextAreNeverRounded(t *testing.T) {
 	t.Parallel()
 	const doc = "[18446744073709551617, -9223372036854775809, 12345678901234567.89, 1e999, 1e-999]"
 	if got, _, err := new(jsonpath.Evaluator).Text(nil, []byte(doc), parse(t, "$")); string(got) != doc {
 		t.Errorf("%s, %v", got, err)
+	}
+}
+
+func TestTextIsPrintedAsByMySQL(t *testing.T) {
+	t.Parallel()
+	for _, c := range [][3]string{
+		{"$", "[19.99,-19.99,1.50,1.00,1.5e1,1E2]", "[19.99, -19.99, 1.5, 1.0, 15.0, 100.0]"},
+		{"$", "[0.00000000000001,0.0000000000000001]", "[0.00000000000001, 1e-16]"},
+		{"$", `{"a":1,"a":2,"b":3}`, `{"a": 2, "b": 3}`},
+		{"$", `{"aa":1,"b":2,"\u0062":3,"a":4}`, `{"a": 4, "b": 3, "aa": 1}`},
+		{"$**.a", `{"b":{"a":1.50},"a":0,"a":{"c":[],"a":"\u0041"}}`, `[{"a": "A", "c": []}, "A", 1.5]`},
+	} {
+		if got, _, err := new(jsonpath.Evaluator).Text(nil, []byte(c[1]), parse(t, c[0])); string(got) != c[2] {
+			t.Errorf("%s of %s: got %s and %v, want %s", c[0], c[1], got, err, c[2])
+		}
 	}
 }
 
@@ -95,8 +117,23 @@ func FuzzEvaluate(f *testing.F) {
 		if out, found, err := e.Text(nil, doc, p); found && !json.Valid(out) || err == nil && !json.Valid(doc) {
 			t.Errorf("text: %q, %v", out, err)
 		}
-		if out, found, _ := e.Binary(nil, doc, p); found && !json.Valid(out) {
+		if out, found, _ := selectBinary(&e, doc, p); found && !json.Valid(out) {
 			t.Errorf("binary: %q", out)
 		}
 	})
+}
+
+func BenchmarkDescendantsOfDeepText(b *testing.B) {
+	for _, levels := range []int{5, 95} {
+		b.Run(fmt.Sprint(levels, "-levels"), func(b *testing.B) {
+			array := "[" + strings.Repeat(`{"id": 1234}, `, 10_000) + "0]"
+			doc := []byte(strings.Repeat(`{"a": `, levels) + array + strings.Repeat("}", levels))
+			var e jsonpath.Evaluator
+			var out []byte
+			path := parse(b, "$**.a")
+			for b.Loop() {
+				out, _, _ = e.Text(out[:0], doc, path)
+			}
+		})
+	}
 }

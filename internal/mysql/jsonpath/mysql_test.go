@@ -115,11 +115,11 @@ func compareRows(t *testing.T, e *jsonpath.Evaluator, rows *sql.Rows, path *json
 		if err != nil {
 			t.Fatal(err)
 		}
-		got[0], got[1] = bothArrows(e.Text(nil, text, path)), bothArrows(e.Binary(nil, binary, path))
+		got[0], got[1] = bothArrows(e.Text(nil, text, path)), bothArrows(selectBinary(e, binary, path))
 		if got != want {
 			t.Fatalf("path %q on %s:\n got %v\nwant %v", pathText, text, got, want)
 		}
-		if verbatim := bothArrows(e.Binary(nil, jsonb.Verbatim(nil, printed), path)); verbatim != want[1] {
+		if verbatim := bothArrows(selectBinary(e, jsonb.Verbatim(nil, printed), path)); verbatim != want[1] {
 			t.Fatalf("path %q on verbatim %s:\n got %v\nwant %v", pathText, printed, verbatim, want[1])
 		}
 		if got[0][0].Valid {

@@ -1,7 +1,9 @@
 // Package jsonpath evaluates MySQL's JSON paths on binary and text documents, with the results of JSON_EXTRACT.
 //
-// It differs in one point: a number in a text document keeps its digits where MySQL would round it to a double. The
-// package does no I/O, and an Evaluator allocates nothing once its buffers have grown.
+// Its scanner also serves the other code that reads payloads, through [Document].
+//
+// The evaluation differs in one point: a number in a text document keeps its digits where MySQL would round it to a
+// double. The package does no I/O, and an Evaluator allocates nothing once its buffers have grown.
 package jsonpath
 
 import (
@@ -17,6 +19,7 @@ import (
 type Path struct {
 	legs     []leg
 	multiple bool // it has a wildcard or a range, so its result is an array
+	descends bool // it has **
 	revisits bool // it can reach one value in several ways
 }
 
@@ -73,7 +76,7 @@ func Cut(text, stop string) (_ *Path, rest string, err error) {
 	if !ok {
 		return nil, "", errors.New("a path starts with $")
 	}
-	p, descends := new(Path), false
+	p := new(Path)
 	for {
 		rest = strings.TrimLeft(rest, blanks)
 		if !startsLeg(rest) {
@@ -99,8 +102,8 @@ func Cut(text, stop string) (_ *Path, rest string, err error) {
 		}
 		p.legs = append(p.legs, l)
 		p.multiple = p.multiple || l.kind > legElement
-		p.revisits = p.revisits || descends && (l.kind == legDescendants || l.wraps())
-		descends = descends || l.kind == legDescendants
+		p.revisits = p.revisits || p.descends && (l.kind == legDescendants || l.wraps())
+		p.descends = p.descends || l.kind == legDescendants
 	}
 }
 

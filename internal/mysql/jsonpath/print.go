@@ -12,58 +12,60 @@ import (
 )
 
 // children visits what v contains in MySQL's order: shorter names first, and of equal names only the last.
-func (e *Evaluator) children(v span, visit func(child)) {
-	switch opening := e.doc[v.from]; {
-	case opening == '[', opening == '{' && e.printed:
-		skipContainer(e.doc, int(v.from), visit)
-	case opening == '{':
-		base := len(e.members)
-		skipContainer(e.doc, int(v.from), func(c child) { e.members = append(e.members, c) })
-		own := e.members[base:]
-		slices.SortFunc(own, func(a, b child) int {
-			return cmp.Or(e.compareNames(a, b), cmp.Compare(a.name.from, b.name.from))
-		})
-		for i, c := range own {
-			if i+1 == len(own) || e.compareNames(c, own[i+1]) != 0 {
-				visit(c)
-			}
+func (e *Evaluator) children(v Value, visit func(Value)) {
+	if e.printed || v.Kind() != Object {
+		for c := range v.Children() {
+			visit(c)
 		}
-		e.members = e.members[:base]
+		return
 	}
+	base, ordered := len(e.members), true
+	for c := range v.Children() {
+		ordered = ordered && (len(e.members) == base || compareNames(e.members[len(e.members)-1], c) < 0)
+		e.members = append(e.members, c)
+	}
+	own := e.members[base:]
+	if !ordered {
+		slices.SortFunc(own, func(a, b Value) int { return cmp.Or(compareNames(a, b), b.index-a.index) })
+		own = slices.CompactFunc(own, func(a, b Value) bool { return compareNames(a, b) == 0 })
+	}
+	for _, c := range own {
+		visit(c)
+	}
+	e.members = e.members[:base]
 }
 
-func (e *Evaluator) compareNames(a, b child) int {
-	x, y := e.name(a, 0), e.name(b, 1)
-	return cmp.Or(len(x)-len(y), bytes.Compare(x, y))
+func compareNames(a, b Value) int {
+	x, y := a.Name().Text(), b.Name().Text()
+	if len(x) != len(y) {
+		return len(x) - len(y)
+	}
+	return bytes.Compare(x, y)
 }
 
 // print appends a value as MySQL prints it after parsing.
-func (e *Evaluator) print(v span) {
-	switch text := v.in(e.doc); text[0] {
-	case '{', '[':
+func (e *Evaluator) print(v Value) {
+	switch text, kind := v.Raw(), v.Kind(); {
+	case kind == Object, kind == Array:
 		e.out = append(e.out, text[0])
 		start := len(e.out)
-		e.children(v, func(c child) {
+		e.children(v, func(c Value) {
 			if len(e.out) > start {
 				e.out = append(e.out, ", "...)
 			}
-			if text[0] == '{' {
-				e.print(c.name)
+			if kind == Object {
+				e.print(c.Name())
 				e.out = append(e.out, ": "...)
 			}
-			e.print(c.value)
+			e.print(c)
 		})
 		e.out = append(e.out, text[len(text)-1])
-	case '"':
-		if bytes.IndexByte(text, '\\') < 0 {
-			e.out = append(e.out, text...)
-		} else {
-			e.out = AppendQuoted(e.out, e.name(child{name: v}, 0))
-		}
-	case 't', 'f', 'n':
-		e.out = append(e.out, text...)
-	default:
+	case kind == String && bytes.IndexByte(text, '\\') >= 0:
+		e.out = AppendQuoted(e.out, v.Text())
+	case kind == Number:
 		e.out = appendNumber(e.out, text)
+	default:
+		e.out = append(e.out, text...)
 	}
 }
 
@@ -92,7 +94,7 @@ func appendNumber(dst, text []byte) []byte {
 		return append(dst, '0')
 	}
 	whole := len(text) == 1 || skipDigits(text, 1) == len(text)
-	if whole && len(text) < 19 {
+	if whole && len(text) < 19 || isShortDecimal(text) {
 		return append(dst, text...)
 	}
 	f, err := strconv.ParseFloat(string(text), 64)
@@ -105,6 +107,15 @@ func appendNumber(dst, text []byte) []byte {
 		return append(dst, text...)
 	}
 	return out
+}
+
+// isShortDecimal recognizes numbers such as 19.99, which a double prints unchanged: they have at most 15 digits, no
+// exponent, and no zero at the end.
+func isShortDecimal(text []byte) bool {
+	text = bytes.TrimPrefix(text, []byte("-"))
+	point := skipDigits(text, 0)
+	return len(text) <= 16 && at(text, point, '.') && skipDigits(text, point+1) == len(text) &&
+		text[len(text)-1] != '0'
 }
 
 // significand returns the significant digits of a number, in buf.

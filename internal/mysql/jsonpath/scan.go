@@ -16,6 +16,9 @@ const invalid = -1
 // maxDepth is MySQL's limit on nested objects and arrays.
 const maxDepth = 100
 
+// MaxLevels is the highest limit on them that the scanner supports.
+const MaxLevels = 1000
+
 // next returns the first byte from b[i] on that is not white space, and its index. The byte is 0 at the end.
 func next(b []byte, i int) (byte, int) {
 	for ; uint(i) < uint(len(b)); i++ {
@@ -26,49 +29,47 @@ func next(b []byte, i int) (byte, int) {
 	return 0, i
 }
 
-func skipValue(b []byte, i int) int { return new(scanner).skip(b, i) }
-
-// scanner validates one value and follows member legs on the way. Of members with equal names the last counts.
+// scanner validates JSON, and lists its tokens if indexes is set.
 type scanner struct {
-	members []leg
-	target  int // where the value that they select starts, or 0 if there is none
+	indexes bool
+	tokens  []token
+	closing [MaxLevels + 1]byte // the bracket that ends the open container, by depth
+}
 
-	closing  [maxDepth + 1]byte // the bracket that ends the open container, by depth
-	searched int                // the depth of the object that is searched for members[searched-1]
+func (s *scanner) note(from, to int, inner int32) {
+	if s.indexes {
+		s.tokens = append(s.tokens, token{span{uint32(from), uint32(to)}, inner})
+	}
 }
 
 // skip sees every text document whole, so it is one loop that makes no calls for the usual tokens.
-func (s *scanner) skip(b []byte, i int) int {
+func (s *scanner) skip(b []byte, i, levels int) int {
 	var c byte
-	b, s.searched = slices.Clip(b), min(len(s.members), 1) // Clip frees a register
+	var open int32     // the token of the innermost open container, whose field inner holds the previous value of open
+	b = slices.Clip(b) // frees a register
 	for depth := 0; ; i = skipSpace(b, i+1) {
 		if s.closing[depth] == '}' {
-			if !at(b, i, '"') {
-				c, i = next(b, i)
-				if c != '"' {
-					return invalid
-				}
+			c, i = next(b, i)
+			if c != '"' {
+				return invalid
 			}
-			from := i + 1
-			i = skipPlain(b, from)
-			if at(b, i, '"') && at(b, i+1, ':') {
-				if depth == s.searched && i-from == len(s.members[depth-1].name) &&
-					string(b[from:i]) == s.members[depth-1].name {
-					s.found(b, i+2)
-				}
-				i = skipSpace(b, i+2)
-			} else {
-				i = s.skipName(b, from-1, depth)
+			from := i
+			if i = skipPlain(b, i+1) + 1; !at(b, i-1, '"') {
+				i = skipString(b, from)
 			}
+			s.note(from, i, 0)
+			c, i = next(b, i)
+			if c != ':' {
+				return invalid
+			}
+			i = skipSpace(b, i+1)
 		}
 		c, i = next(b, i)
+		from := i
 		switch {
 		case c == '"':
-			i = skipPlain(b, i+1)
-			if at(b, i, '"') {
-				i++
-			} else {
-				i = skipString(b, i-1)
+			if i = skipPlain(b, i+1) + 1; !at(b, i-1, '"') {
+				i = skipString(b, from)
 			}
 		case c-'1' <= 8:
 			i = skipDigits(b, i)
@@ -76,15 +77,18 @@ func (s *scanner) skip(b []byte, i int) int {
 				i = skipFraction(b, i)
 			}
 		case c == '{', c == '[':
-			depth++
-			if depth > maxDepth {
+			if depth == levels {
 				return invalid
 			}
-			s.closing[depth] = c + 2 // } or ]
-			if first, _ := next(b, i+1); first != c+2 {
-				continue
+			if first, end := next(b, i+1); first == c+2 { // } or ]
+				i = end + 1
+				break
 			}
-			i++
+			depth++
+			s.closing[depth] = c + 2
+			s.note(from, from, open)
+			open = int32(len(s.tokens) - 1)
+			continue
 		case c == 't':
 			i = skipWord(b, i, "true")
 		case c == 'f':
@@ -94,10 +98,11 @@ func (s *scanner) skip(b []byte, i int) int {
 		default:
 			i = skipNumber(b, i)
 		}
+		s.note(from, i, 0)
 		for depth > 0 && !at(b, i, ',') {
 			c, i = next(b, i)
 			if c == s.closing[depth] {
-				i, depth, s.searched = i+1, depth-1, min(s.searched, depth-1)
+				i, depth, open = i+1, depth-1, s.close(open, i+1)
 			} else if c != ',' {
 				return invalid
 			}
@@ -108,28 +113,13 @@ func (s *scanner) skip(b []byte, i int) int {
 	}
 }
 
-// skipName skips any name and its colon: also with escapes, or with white space between the two.
-func (s *scanner) skipName(b []byte, from, depth int) int {
-	to := skipString(b, from)
-	c, i := next(b, to)
-	if c != ':' {
-		return invalid
+// close completes the token of a container, and returns that of the container around it.
+func (s *scanner) close(open int32, to int) (outer int32) {
+	if s.indexes {
+		t := &s.tokens[open]
+		outer, t.inner, t.to = t.inner, int32(len(s.tokens))-open-1, uint32(to)
 	}
-	if depth == s.searched && unescapesTo(b[from+1:to-1], s.members[depth-1].name) {
-		s.found(b, i+1)
-	}
-	return i + 1
-}
-
-// found notes that the value of the member being searched for follows.
-func (s *scanner) found(b []byte, i int) {
-	c, i := next(b, i)
-	s.target = 0
-	if s.searched == len(s.members) {
-		s.target = i
-	} else if c == '{' {
-		s.searched++
-	}
+	return outer
 }
 
 func at(b []byte, i int, c byte) bool { return uint(i) < uint(len(b)) && b[i] == c }
@@ -143,7 +133,7 @@ func skipSpace(b []byte, i int) int {
 }
 
 // span is a part of a document. A row has at most 1 GiB.
-type span struct{ from, to int32 }
+type span struct{ from, to uint32 }
 
 func (s span) in(b []byte) []byte { return b[s.from:s.to] }
 
@@ -152,6 +142,7 @@ type child struct{ name, value span }
 
 // skipContainer calls visit for each child of an object or array.
 func skipContainer(b []byte, i int, visit func(child)) int {
+	var s scanner
 	closing := b[i] + 2 // of both { and [
 	c, i := next(b, i+1)
 	if c == closing {
@@ -163,19 +154,20 @@ func skipContainer(b []byte, i int, visit func(child)) int {
 			if c != '"' {
 				return invalid
 			}
-			name = span{int32(i), int32(skipString(b, i))}
-			c, i = next(b, int(name.to))
+			end := skipString(b, i)
+			name = span{uint32(i), uint32(end)}
+			c, i = next(b, end)
 			if c != ':' {
 				return invalid
 			}
 			_, i = next(b, i+1)
 		}
-		from, to := i, skipValue(b, i)
+		from, to := i, s.skip(b, i, maxDepth)
 		c, i = next(b, to)
 		if c != ',' && c != closing {
 			return invalid
 		}
-		visit(child{name, span{int32(from), int32(to)}})
+		visit(child{name, span{uint32(from), uint32(to)}})
 		if c == closing {
 			return i + 1
 		}
@@ -283,24 +275,6 @@ func unescape(b []byte) (r rune, size int) {
 	return r, 12
 }
 
-// unescapesTo reports whether the valid content of a string means name.
-func unescapesTo(content []byte, name string) bool {
-	var buf [utf8.UTFMax]byte
-	for len(content) > 0 {
-		piece, size := content[:1], 1
-		if content[0] == '\\' {
-			var r rune
-			r, size = unescape(content)
-			piece = utf8.AppendRune(buf[:0], r)
-		}
-		if len(name) < len(piece) || name[:len(piece)] != string(piece) {
-			return false
-		}
-		content, name = content[size:], name[len(piece):]
-	}
-	return name == ""
-}
-
 func codeUnit(b []byte) rune {
 	if len(b) < 6 || b[0] != '\\' || b[1] != 'u' {
 		return invalid
@@ -337,6 +311,6 @@ func Members(text []byte, visit func(name, value []byte)) bool {
 
 // Valid reports whether MySQL would accept UTF-8 text as a document.
 func Valid(text []byte) bool {
-	_, end := next(text, skipValue(text, 0))
+	_, end := next(text, new(scanner).skip(text, 0, maxDepth))
 	return end == len(text)
 }
