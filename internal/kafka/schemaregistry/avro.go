@@ -8,6 +8,8 @@ import (
 
 	"github.com/twmb/avro"
 	"github.com/twmb/avro/atype"
+
+	"outbox-relay/internal/mysql/jsonpath"
 )
 
 // parseAvro accepts what Confluent's registry does: any names, and defaults that do not fit their fields.
@@ -35,17 +37,20 @@ func avroBinaryCodec(schema *avro.Schema) codec {
 	}
 }
 
-func avroCodec(root *avroType) codec {
+func avroCodec(root *avroType, doc *jsonpath.Document) codec {
+	w := new(avroWriter)
 	return func(dst, value []byte) ([]byte, error) {
-		v, err := decodeJSON(value)
-		if err != nil {
+		defer doc.Release()
+		if err := parseJSON(doc, value); err != nil {
 			return nil, err
 		}
-		w := avroWriter{out: dst, budget: stepsPerByte * (len(value) + 100)}
-		if m := w.value(root, v); m != nil {
+		w.out, w.budget = dst, stepsPerByte*(len(value)+100)
+		m := w.value(root, doc.Root())
+		dst, w.out = w.out, nil
+		if m != nil {
 			return nil, m
 		}
-		return w.out, nil
+		return dst, nil
 	}
 }
 
@@ -56,8 +61,9 @@ type avroType struct {
 	scalar   *avro.Schema // nil for the types that contain others
 	element  *avroType    // of an array or a map
 	fields   []avroField
-	branches []avroBranch // in the order in which they are tried
-	size     int          // the number of fields in a record and in those that it always contains
+	byKey    map[string]int // the indexes of the fields
+	branches []avroBranch   // in the order in which they are tried
+	size     int            // the number of fields in a record and in those that it always contains
 }
 
 // maxFields bounds avroType.size. Records that contain another one twice double it at each level.
@@ -98,8 +104,10 @@ func (named namedTypes) compile(n *avro.SchemaNode, namespace string) (t *avroTy
 	switch n.Type {
 	case atype.Record, atype.Error:
 		t.fields, err = named.fields(n, t.name[:max(strings.LastIndexByte(t.name, '.'), 0)])
+		t.byKey = make(map[string]int, len(t.fields))
 		size := 0
-		for _, f := range t.fields {
+		for i, f := range t.fields {
+			t.byKey[f.key] = i
 			size += 1 + f.size
 		}
 		t.size = size

@@ -7,6 +7,8 @@ import (
 
 	"github.com/santhosh-tekuri/jsonschema/v6"
 	"github.com/twmb/avro"
+
+	"outbox-relay/internal/mysql/jsonpath"
 )
 
 const (
@@ -60,9 +62,10 @@ type avroDefault struct {
 func (d *avroDefault) encode(t *avroType) ([]byte, bool) {
 	if !d.tried {
 		d.tried = true // so a default that contains itself is invalid
-		v, err := jsonschema.UnmarshalJSON(strings.NewReader(d.text))
+		var doc jsonpath.Document
 		w := avroWriter{budget: stepsPerByte*len(d.text) + maxFields, literal: true}
-		d.valid = err == nil && w.value(t, v) == nil && len(w.out) <= maxDefault
+		d.valid = doc.ParsePrefix([]byte(d.text), jsonpath.MaxLevels) > 0 &&
+			w.value(t, doc.Root()) == nil && len(w.out) <= maxDefault
 		if d.valid {
 			d.encoded = w.out
 		}
@@ -71,9 +74,9 @@ func (d *avroDefault) encode(t *avroType) ([]byte, bool) {
 }
 
 // encodeScalarDefault lets the library fill in a record that has only one field.
-func encodeScalarDefault(scalar *avro.Schema, v any) ([]byte, error) {
+func encodeScalarDefault(scalar *avro.Schema, text []byte) ([]byte, error) {
 	const record = `{"type":"record","name":%q,"fields":[{"name":"v","type":%s,"default":%s}]}`
-	schema, err := avro.Parse(fmt.Sprintf(record, defaultProperty, scalar, jsonText(v)), anyNames)
+	schema, err := avro.Parse(fmt.Sprintf(record, defaultProperty, scalar, text), anyNames)
 	if err != nil {
 		return nil, err
 	}

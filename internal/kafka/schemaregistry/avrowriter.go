@@ -1,11 +1,11 @@
 package schemaregistry
 
 import (
+	"bytes"
 	"encoding/base64"
 	"encoding/binary"
 	"encoding/json"
 	"fmt"
-	"maps"
 	"math/big"
 	"slices"
 	"strconv"
@@ -14,35 +14,51 @@ import (
 	"uuid"
 
 	"github.com/twmb/avro/atype"
+
+	"outbox-relay/internal/mysql/jsonpath"
 )
 
 // stepsPerByte bounds the work on a value. Trying the branches of recursive unions can take exponential time.
 const stepsPerByte = 200
 
-// avroWriter converts decoded JSON to Avro. The library encodes the scalars. It is not given whole values, because it
-// drops unknown members, writes maps in random order and quotes the payload in its errors.
+// avroWriter converts JSON to Avro. The library encodes the scalars, except for plain text. It is not given whole
+// values, because it drops unknown members, writes maps in random order and quotes the payload in its errors.
 type avroWriter struct {
 	out    []byte
 	budget int
 	// literal is set for a default: its bytes are code points, and a union takes the first branch that fits.
 	literal bool
+
+	members []jsonpath.Value // a stack: the members for the fields of the records being written
+
+	// The library gets pointers to these, because putting a value itself into an interface would allocate.
+	integer int64
+	float   float64
 }
 
-func (w *avroWriter) value(t *avroType, v any) *misfit {
+// null stands for a missing member.
+var null = func() jsonpath.Value {
+	var doc jsonpath.Document
+	doc.Parse([]byte("null"))
+	return doc.Root()
+}()
+
+func (w *avroWriter) value(t *avroType, v jsonpath.Value) *misfit {
 	w.budget--
 	if w.budget < 0 {
 		return &misfit{problem: "fits too many branches of nested unions"}
 	}
-	object, isObject := v.(map[string]any)
-	array, isArray := v.([]any)
 	switch kind := t.node.Type; {
 	case t.scalar != nil && w.literal:
-		if encoded, err := encodeScalarDefault(t.scalar, v); err == nil {
+		if encoded, err := encodeScalarDefault(t.scalar, v.Raw()); err == nil {
 			w.out = append(w.out, encoded...)
 			return nil
 		}
+	case kind == atype.String && t.node.LogicalType == "" && v.Kind() == jsonpath.String:
+		w.text(v.Text())
+		return nil
 	case t.scalar != nil:
-		if native, ok := t.native(v); ok {
+		if native, ok := w.native(t, v); ok {
 			if out, err := t.scalar.AppendEncode(w.out, native); err == nil {
 				w.out = out
 				return nil
@@ -50,52 +66,86 @@ func (w *avroWriter) value(t *avroType, v any) *misfit {
 		}
 	case kind == atype.Union:
 		return w.union(t, v)
-	case kind == atype.Array && isArray:
-		return w.array(t.element, array)
-	case kind == atype.Map && isObject:
-		return w.dictionary(t.element, object)
-	case t.fields != nil && isObject:
-		return w.record(t.fields, object)
+	case kind == atype.Array && v.Kind() == jsonpath.Array:
+		return w.array(t.element, v)
+	case kind == atype.Map && v.Kind() == jsonpath.Object:
+		return w.dictionary(t.element, v)
+	case t.fields != nil && v.Kind() == jsonpath.Object:
+		return w.record(t, v)
 	}
 	return t.mismatch()
 }
 
 func (w *avroWriter) long(n int) { w.out = binary.AppendVarint(w.out, int64(n)) }
 
-func (w *avroWriter) array(t *avroType, array []any) *misfit {
-	if len(array) > 0 {
-		w.long(len(array))
+func (w *avroWriter) text(text []byte) {
+	w.long(len(text))
+	w.out = append(w.out, text...)
+}
+
+func (w *avroWriter) array(t *avroType, array jsonpath.Value) *misfit {
+	if n := array.Len(); n > 0 {
+		w.long(n)
 	}
-	for i, v := range array {
+	i := 0
+	for v := range array.Children() {
 		if m := w.value(t, v); m != nil {
 			return m.inside(strconv.Itoa(i))
 		}
+		i++
 	}
 	w.long(0)
 	return nil
 }
 
-func (w *avroWriter) dictionary(t *avroType, object map[string]any) *misfit {
-	if len(object) > 0 {
-		w.long(len(object))
+func (w *avroWriter) dictionary(t *avroType, object jsonpath.Value) *misfit {
+	members := sortedMembers(object)
+	if len(members) > 0 {
+		w.long(len(members))
 	}
-	for _, key := range slices.Sorted(maps.Keys(object)) {
-		w.long(len(key))
-		w.out = append(w.out, key...)
-		if m := w.value(t, object[key]); m != nil {
-			return m.inside(key)
+	for _, member := range members {
+		w.text(member.key)
+		if m := w.value(t, member.Value); m != nil {
+			return m.inside(string(member.key))
 		}
 	}
 	w.long(0)
 	return nil
 }
 
-func (w *avroWriter) record(fields []avroField, object map[string]any) *misfit {
-	used := 0
-	for _, f := range fields {
-		switch v, present := object[f.key]; {
-		case present:
-			used++
+type member struct {
+	jsonpath.Value
+	key []byte
+}
+
+// sortedMembers returns an object's members by name. Of members with equal names, the last one counts.
+func sortedMembers(object jsonpath.Value) []member {
+	members := make([]member, 0, object.Len())
+	for v := range object.Children() {
+		members = append(members, member{v, v.Name().Text()})
+	}
+	slices.Reverse(members)
+	slices.SortStableFunc(members, func(a, b member) int { return bytes.Compare(a.key, b.key) })
+	return slices.CompactFunc(members, func(a, b member) bool { return bytes.Equal(a.key, b.key) })
+}
+
+func (w *avroWriter) record(t *avroType, object jsonpath.Value) *misfit {
+	base := len(w.members)
+	w.members = append(w.members, make([]jsonpath.Value, len(t.fields))...)
+	defer func() { w.members = w.members[:base] }()
+	var unknown []byte // the least of the names that are not in the schema
+	for v := range object.Children() {
+		key := v.Name().Text()
+		if i, known := t.byKey[string(key)]; known {
+			w.members[base+i] = v
+		} else if unknown == nil || bytes.Compare(key, unknown) < 0 {
+			unknown = key
+		}
+	}
+
+	for i, f := range t.fields {
+		switch v := w.members[base+i]; {
+		case v != jsonpath.Value{}:
 			if m := w.value(f.avroType, v); m != nil {
 				return m.inside(f.key)
 			}
@@ -105,24 +155,20 @@ func (w *avroWriter) record(fields []avroField, object map[string]any) *misfit {
 				return (&misfit{problem: "is missing, and its default is invalid or larger than 1 MiB"}).inside(f.key)
 			}
 			w.out = append(w.out, encoded...)
-		case w.value(f.avroType, nil) != nil:
+		case w.value(f.avroType, null) != nil:
 			return (&misfit{problem: "is missing"}).inside(f.key)
 		}
 	}
-	if used == len(object) || w.literal {
+	if unknown == nil || w.literal {
 		return nil
 	}
-	unknown := maps.Clone(object)
-	for _, f := range fields {
-		delete(unknown, f.key)
-	}
-	return (&misfit{problem: "is not in the schema"}).inside(slices.Min(slices.Collect(maps.Keys(unknown))))
+	return (&misfit{problem: "is not in the schema"}).inside(string(unknown))
 }
 
 // union writes the first branch that v fits, or else the one that it names as in {"string": "x"}.
-func (w *avroWriter) union(t *avroType, v any) *misfit {
+func (w *avroWriter) union(t *avroType, v jsonpath.Value) *misfit {
 	start, deepest := len(w.out), &misfit{}
-	fits := func(b avroBranch, v any) bool {
+	fits := func(b avroBranch, v jsonpath.Value) bool {
 		w.out = w.out[:start]
 		w.long(b.index)
 		m := w.value(b.avroType, v)
@@ -134,7 +180,7 @@ func (w *avroWriter) union(t *avroType, v any) *misfit {
 	branches := t.branches
 	if w.literal {
 		branches = slices.SortedFunc(slices.Values(branches), func(a, b avroBranch) int { return a.index - b.index })
-	} else if _, isText := v.(string); isText { // text stays text if it can, though it may look like base64 or a number
+	} else if v.Kind() == jsonpath.String { // text stays text if it can, though it may look like base64 or a number
 		for _, b := range branches {
 			if (b.node.Type == atype.String || b.node.Type == atype.Enum) && fits(b, v) {
 				return nil
@@ -142,14 +188,16 @@ func (w *avroWriter) union(t *avroType, v any) *misfit {
 		}
 	}
 	for _, b := range branches {
-		if (v == nil) == (b.name == atype.Null) && fits(b, v) {
+		if (v.Kind() == jsonpath.Null) == (b.name == atype.Null) && fits(b, v) {
 			return nil
 		}
 	}
-	object, _ := v.(map[string]any)
-	for _, b := range t.branches {
-		if inner, tagged := object[b.name]; tagged && len(object) == 1 && fits(b, inner) {
-			return nil
+	if v.Kind() == jsonpath.Object {
+		members := sortedMembers(v)
+		for _, b := range t.branches {
+			if len(members) == 1 && string(members[0].key) == b.name && fits(b, members[0].Value) {
+				return nil
+			}
 		}
 	}
 	if deepest.pointer != "" {
@@ -159,41 +207,54 @@ func (w *avroWriter) union(t *avroType, v any) *misfit {
 }
 
 // native returns what the library takes for a scalar, and false for a JSON value of the wrong kind.
-func (t *avroType) native(v any) (any, bool) {
-	text, isText := v.(string)
-	number, isNumber := v.(json.Number)
+func (w *avroWriter) native(t *avroType, v jsonpath.Value) (_ any, ok bool) {
+	var text, number []byte
+	isText, isNumber := v.Kind() == jsonpath.String, v.Kind() == jsonpath.Number
+	if isText {
+		text = v.Text()
+	} else if isNumber {
+		number = v.Raw()
+	}
 	kind, logical := t.node.Type, t.node.LogicalType
 	isBytes := kind == atype.Bytes || kind == atype.Fixed
 	switch {
 	case kind == atype.Null:
-		return nil, v == nil
+		return nil, v.Kind() == jsonpath.Null
 	case isBytes && (logical == atype.Decimal || logical == atype.BigDecimal):
-		text += string(number)
-		if !isBoundedNumber(text) {
+		if isNumber {
+			text = number
+		} else if !isBoundedNumber(text) {
 			return nil, false
 		}
-		return new(big.Rat).SetString(text)
+		return new(big.Rat).SetString(string(text))
 	case logical == atype.UUID:
-		_, err := uuid.Parse(text)
-		return text, len(text) == 36 && err == nil
+		_, err := uuid.Parse(string(text))
+		return string(text), len(text) == 36 && err == nil
 	case isBytes:
-		b, err := base64.StdEncoding.DecodeString(text)
+		b, err := base64.StdEncoding.AppendDecode(nil, text)
 		return b, isText && err == nil
 	case kind == atype.String, kind == atype.Enum:
-		return text, isText
+		return string(text), isText
 	case kind == atype.Float:
-		return parseFloat(string(number), 32)
+		w.float, ok = parseFloat(number, 32)
+		return &w.float, ok
 	case kind == atype.Double:
-		return parseFloat(string(number), 64)
+		w.float, ok = parseFloat(number, 64)
+		return &w.float, ok
 	case kind == atype.Long && isText && strings.Contains(logical, "timestamp"):
-		return parseTime(text, strings.HasPrefix(logical, "local-"))
-	case isNumber && logical != "" && strings.Contains(string(number), "."): // probably seconds, whatever the unit
+		return parseTime(string(text), strings.HasPrefix(logical, "local-"))
+	case isNumber && logical != "" && bytes.Contains(number, []byte(".")): // probably seconds, whatever the unit
 		return nil, false
+	case (kind == atype.Int || kind == atype.Long) && isNumber:
+		var err error
+		if w.integer, err = strconv.ParseInt(string(number), 10, 64); err == nil {
+			return &w.integer, true
+		}
+		return json.Number(number), true // the library also takes 1.0 and 1e3
 	case kind == atype.Int, kind == atype.Long:
-		return v, isNumber || isText && logical != ""
+		return string(text), isText && logical != ""
 	}
-	b, isBool := v.(bool)
-	return b, isBool
+	return v.Kind() == jsonpath.True, v.Kind() == jsonpath.True || v.Kind() == jsonpath.False
 }
 
 // parseTime reads RFC 3339, also with MySQL's space for the T. Only a local time may lack the zone.
@@ -207,9 +268,11 @@ func parseTime(text string, local bool) (time.Time, bool) {
 }
 
 // parseFloat rounds a fraction, but refuses to change an integer.
-func parseFloat(text string, bits int) (float64, bool) {
-	f, err := strconv.ParseFloat(text, bits)
-	return f, err == nil && (strings.ContainsAny(text, ".eE") || strconv.FormatFloat(f, 'f', 0, 64) == text)
+func parseFloat(text []byte, bits int) (float64, bool) {
+	var buf [32]byte
+	f, err := strconv.ParseFloat(string(text), bits)
+	return f, err == nil &&
+		(bytes.ContainsAny(text, ".eE") || bytes.Equal(strconv.AppendFloat(buf[:0], f, 'f', 0, 64), text))
 }
 
 func (t *avroType) mismatch() *misfit { return &misfit{problem: "does not fit type " + t.String()} }

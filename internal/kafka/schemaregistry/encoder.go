@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"time"
 
+	"outbox-relay/internal/mysql/jsonpath"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/router"
 )
@@ -51,6 +52,7 @@ type Encoder struct {
 	cache          map[cacheKey]*Schema
 	noRefreshUntil time.Time // set by a failed refresh, so that an outage does not delay each subject
 	buf            []byte
+	doc            jsonpath.Document // shared by the codecs, so that a cached schema holds no memory for parsing
 }
 
 type cacheKey struct {
@@ -171,7 +173,7 @@ func (e *Encoder) compile(ctx context.Context, rule cacheKey, v *version) (codec
 		return nil, err
 	}
 	if rule.Format == JSONSchema {
-		return jsonSchemaCodec(v.Schema, dependencies)
+		return jsonSchemaCodec(v.Schema, dependencies, &e.doc)
 	}
 	schema, err := parseAvro(v.Schema, dependencies)
 	if err != nil {
@@ -184,7 +186,7 @@ func (e *Encoder) compile(ctx context.Context, rule cacheKey, v *version) (codec
 	case rule.Format == AvroBinary:
 		return avroBinaryCodec(schema), nil
 	}
-	return avroCodec(root), nil
+	return avroCodec(root, &e.doc), nil
 }
 
 func (e *Encoder) frame(s *Schema, rec *router.Record) error {

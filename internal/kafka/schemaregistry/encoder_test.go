@@ -26,7 +26,7 @@ type mockRegistry struct {
 	requests  atomic.Int32
 }
 
-func newMockRegistry(t *testing.T) *mockRegistry {
+func newMockRegistry(t testing.TB) *mockRegistry {
 	m, mux := new(mockRegistry), http.NewServeMux()
 	mux.HandleFunc("/api/subjects/{subject}/versions/{version}", func(w http.ResponseWriter, r *http.Request) {
 		m.requests.Add(1)

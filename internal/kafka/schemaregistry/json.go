@@ -1,14 +1,12 @@
 package schemaregistry
 
 import (
-	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"regexp"
+	"slices"
 	"unicode/utf8"
-
-	"github.com/santhosh-tekuri/jsonschema/v6"
 
 	"outbox-relay/internal/mysql/jsonpath"
 )
@@ -20,39 +18,70 @@ var (
 	numberPattern = regexp.MustCompile(`^-?\d+(\.\d+)?([eE][+-]?0*\d{1,3})?$`)
 )
 
-// decodeJSON parses a value. Numbers stay json.Number, so that none is rounded.
-func decodeJSON(text []byte) (any, error) {
-	if !utf8.Valid(text) || !jsonpath.Valid(text) { // encoding/json would silently replace bad characters
-		return nil, errNotJSON
+// parseJSON validates and indexes a value.
+func parseJSON(doc *jsonpath.Document, text []byte) error {
+	if !utf8.Valid(text) || !doc.Parse(text) {
+		return errNotJSON
 	}
-	v, err := jsonschema.UnmarshalJSON(bytes.NewReader(text))
-	if err != nil {
-		return nil, errNotJSON
+	if !numbersAreBounded(doc.Root()) {
+		return errNumber
 	}
-	if !numbersAreBounded(v) {
-		return nil, errNumber
-	}
-	return v, nil
+	return nil
 }
 
-// isBoundedNumber reports whether text is a number on which exact arithmetic is cheap.
-func isBoundedNumber(text string) bool { return len(text) <= 1000 && numberPattern.MatchString(text) }
+const maxNumber = 1000 // characters
 
-func numbersAreBounded(v any) bool {
-	ok := true
-	switch v := v.(type) {
-	case json.Number:
-		return len(v) <= len("1e999") || isBoundedNumber(string(v))
-	case []any:
-		for _, element := range v {
-			ok = ok && numbersAreBounded(element)
-		}
-	case map[string]any:
-		for _, member := range v {
-			ok = ok && numbersAreBounded(member)
+// isBoundedNumber reports whether text is a number on which exact arithmetic is cheap.
+func isBoundedNumber(text []byte) bool { return len(text) <= maxNumber && numberPattern.Match(text) }
+
+// numbersAreBounded ignores a member that a later one with the same name replaces.
+func numbersAreBounded(v jsonpath.Value) bool {
+	kind := v.Kind()
+	if kind == jsonpath.Number {
+		text := v.Raw()
+		hasExponent := slices.ContainsFunc(text, func(c byte) bool { return c == 'e' || c == 'E' })
+		return !hasExponent && len(text) <= maxNumber || isBoundedNumber(text)
+	}
+	if kind != jsonpath.Object && kind != jsonpath.Array {
+		return true
+	}
+	unbounded := map[string]bool{}
+	for child := range v.Children() {
+		switch ok := numbersAreBounded(child); {
+		case !ok && kind == jsonpath.Array:
+			return false
+		case !ok:
+			unbounded[string(child.Name().Text())] = true
+		case len(unbounded) > 0:
+			delete(unbounded, string(child.Name().Text()))
 		}
 	}
-	return ok
+	return len(unbounded) == 0
+}
+
+// decode returns a value as the library for JSON Schema takes it. Numbers stay json.Number, so that none is rounded.
+func decode(v jsonpath.Value) any {
+	switch v.Kind() {
+	case jsonpath.Object:
+		object := map[string]any{}
+		for member := range v.Children() {
+			object[string(member.Name().Text())] = decode(member)
+		}
+		return object
+	case jsonpath.Array:
+		array := make([]any, 0, v.Len())
+		for element := range v.Children() {
+			array = append(array, decode(element))
+		}
+		return array
+	case jsonpath.String:
+		return string(v.Text())
+	case jsonpath.Number:
+		return json.Number(v.Raw())
+	case jsonpath.Null:
+		return nil
+	}
+	return v.Kind() == jsonpath.True
 }
 
 // misfit says where and why a JSON value does not fit a schema.

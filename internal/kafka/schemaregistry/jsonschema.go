@@ -11,12 +11,14 @@ import (
 
 	"github.com/santhosh-tekuri/jsonschema/v6"
 	"github.com/santhosh-tekuri/jsonschema/v6/kind"
+
+	"outbox-relay/internal/mysql/jsonpath"
 )
 
 // rootURL is the base of relative references in a schema without $id.
 const rootURL = "registry:///subject"
 
-func jsonSchemaCodec(text string, dependencies []dependency) (codec, error) {
+func jsonSchemaCodec(text string, dependencies []dependency, doc *jsonpath.Document) (codec, error) {
 	c := jsonschema.NewCompiler()
 	c.DefaultDraft(jsonschema.Draft7) // as Confluent's
 	c.UseRegexpEngine(compilePattern)
@@ -32,9 +34,10 @@ func jsonSchemaCodec(text string, dependencies []dependency) (codec, error) {
 		}
 	}
 	return func(dst, value []byte) ([]byte, error) {
-		v, err := decodeJSON(value)
+		defer doc.Release()
+		err := parseJSON(doc, value)
 		if err == nil {
-			err = budget.validate(v, len(value))
+			err = budget.validateDocument(doc.Root(), len(value))
 		}
 		if invalid, ok := errors.AsType[*jsonschema.ValidationError](err); ok {
 			return nil, describeViolation(invalid)
@@ -60,9 +63,13 @@ func (l referenceLoader) Load(location string) (any, error) {
 	if best.name == "" {
 		return nil, errors.New("it is not among the schema's references in the registry")
 	}
-	document, err := decodeJSON([]byte(best.schema))
+	var doc jsonpath.Document
+	if err := parseJSON(&doc, []byte(best.schema)); err != nil {
+		return nil, err
+	}
+	document := decode(doc.Root())
 	anchorReferences(document, false)
-	return document, err
+	return document, nil
 }
 
 // anchorReferences makes each relative $ref under an id such as urn:shop:order absolute. Such an id has no path to

@@ -6,6 +6,8 @@ import (
 	"slices"
 
 	"github.com/santhosh-tekuri/jsonschema/v6"
+
+	"outbox-relay/internal/mysql/jsonpath"
 )
 
 // baseSteps are allowed for any value, besides stepsPerByte.
@@ -15,16 +17,21 @@ var errTooManySteps = errors.New("the schema needs too many steps to validate it
 
 // stepBudget bounds a validation. Subschemas that refer to another one twice can make it take exponential time.
 type stepBudget struct {
-	root *jsonschema.Schema
-	left int
+	root    *jsonschema.Schema
+	outline *outline
+	left    int
 }
 
 // limitSteps gives each subschema a format that counts, because the library checks the format before it descends.
 func limitSteps(root *jsonschema.Schema) *stepBudget {
 	b, seen := &stepBudget{root: root}, map[*jsonschema.Schema]bool{nil: true}
+	b.outline = outlines{}.compile(root) // before every subschema has a format
 	for todo := []*jsonschema.Schema{root}; len(todo) > 0; todo = todo[1:] {
 		if s := todo[0]; !seen[s] {
 			seen[s], s.Format, todo = true, b.counting(s.Format), append(todo, subschemas(s)...)
+			if s.DynamicRef != nil || s.RecursiveRef != nil {
+				b.outline = &outline{schema: root} // their targets depend on the way from the root
+			}
 		}
 	}
 	return b
@@ -41,6 +48,15 @@ func (b *stepBudget) counting(format *jsonschema.Format) *jsonschema.Format {
 		}
 		return format.Validate(v)
 	}}
+}
+
+// validateDocument is validate for a parsed text.
+func (b *stepBudget) validateDocument(v jsonpath.Value, size int) error {
+	b.left = baseSteps + stepsPerByte*size
+	if b.outline.accepts(v, b) && b.left >= 0 {
+		return nil
+	}
+	return b.validate(decode(v), size)
 }
 
 // validate checks a value whose text has size bytes.
