@@ -132,17 +132,44 @@ func TestOutlinesAcceptWhatTheLibraryAccepts(t *testing.T) {
 	}
 }
 
-func TestDynamicReferencesResolveFromTheRoot(t *testing.T) {
+func TestOutlinesLeaveRareSchemasToTheLibrary(t *testing.T) {
 	t.Parallel()
-	const schema = `{"$schema":"https://json-schema.org/draft/2020-12/schema","properties":{"a":{"$ref":"list"}},
-		"$defs":{"strict":{"$dynamicAnchor":"item","type":"string"},
-		"list":{"$id":"list","items":{"$dynamicRef":"#item"},"$defs":{"any":{"$dynamicAnchor":"item"}}}}}`
-	codec, err := jsonSchemaCodec(schema, nil, new(jsonpath.Document))
-	if err == nil {
-		_, err = codec(nil, []byte(`{"a":[1]}`))
+	for name, c := range map[string]struct{ schema, value, want string }{
+		"dynamic reference": {`{"$schema":"https://json-schema.org/draft/2020-12/schema",
+			"properties":{"a":{"$ref":"list"}},"$defs":{"strict":{"$dynamicAnchor":"item","type":"string"},
+			"list":{"$id":"list","items":{"$dynamicRef":"#item"},"$defs":{"any":{"$dynamicAnchor":"item"}}}}}`,
+			`{"a":[1]}`, `"/a/0" must be of type string`},
+		"recursive reference": {`{"$schema":"https://json-schema.org/draft/2019-09/schema","$ref":"strict#/$defs/in",
+			"$defs":{"strict":{"$id":"strict","$recursiveAnchor":true,"$defs":{"in":{"type":"array","items":{"$ref":"list"}}}},
+			"list":{"$id":"list","$recursiveAnchor":true,"items":{"$recursiveRef":"#"}}}}`,
+			`[[1]]`, `"/0/0" must be of type array`},
+		"cycle": {`{"items":{"$ref":"#/items"}}`, `[1]`, `"/0" is not allowed`},
+		"too many steps": {`{"items":{"not":{"$ref":"#/definitions/d40"}},"definitions":{"d0":{},` +
+			doubled(`"d%d":{"allOf":[{"$ref":"#/definitions/d%d"},{"$ref":"#/definitions/d%[2]d"}]}`) + "}}",
+			`[1]`, errTooManySteps.Error()},
+		"exponent": {`{"type":"integer"}`, `1e-1`, "it must be of type integer"},
+	} {
+		codec, err := jsonSchemaCodec(c.schema, nil, new(jsonpath.Document))
+		if err == nil {
+			_, err = codec(nil, []byte(c.value))
+		}
+		if fmt.Sprint(err) != c.want {
+			t.Errorf("%s: got %v, want %s", name, err, c.want)
+		}
 	}
-	if fmt.Sprint(err) != `"/a/0" must be of type string` {
-		t.Error(err)
+}
+
+func TestOutlinesCountTheLibrarysSteps(t *testing.T) {
+	t.Parallel()
+	c := jsonschema.NewCompiler()
+	c.UseLoader(referenceLoader{{rootURL, orderJSONSchema}})
+	budget := limitSteps(c.MustCompile(rootURL))
+	var doc jsonpath.Document
+	doc.Parse(order(3))
+	err := budget.validateDocument(doc.Root(), 0)
+	afterOutline := budget.left
+	if err := errors.Join(err, budget.validate(decode(doc.Root()), 0)); err != nil || afterOutline != budget.left {
+		t.Errorf("the outline leaves %d steps and the library %d, with error %v", afterOutline, budget.left, err)
 	}
 }
 

@@ -123,6 +123,7 @@ func TestFormats(t *testing.T) {
 		{Avro, list, `{"a":1,"next":{"a":2}}`, "02020400"},
 		{Avro, list, `{"a":1,"next":{}}`, `poison: "/next/a" is missing`},
 		{Avro, list, `{"a":1,"next":{"a":2,"b":"private"}}`, `poison: "/next/b" is not in the schema`},
+		{Avro, list, `{"c":1,"a":1,"b":1,"d":1}`, `poison: "/b" is not in the schema`},
 		{AvroBinary, list, "\x02\x00", "0200"},
 		{AvroBinary, list, "\x02\x00\x00", "poison: " + errNotAvro.Error()},
 		{JSONSchema, object, `{"a": 1}`, "7b2261223a20317d"},
