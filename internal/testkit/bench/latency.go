@@ -197,7 +197,12 @@ func relayFollows(program string, sets ...string) func(context.Context, *servers
 		if err != nil {
 			return nil, err
 		}
-		args := []string{"run", "--config", config, "--set", "source.start=latest"}
+		// With "latest", the load's first rows would be left out, and the relay would keep searching Kafka for them.
+		start, err := s.now(ctx)
+		if err != nil {
+			return nil, err
+		}
+		args := []string{"run", "--config", config, "--set", "source.start=" + start}
 		for _, set := range sets {
 			args = append(args, "--set", set)
 		}
