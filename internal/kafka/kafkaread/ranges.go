@@ -10,6 +10,7 @@ import (
 	"github.com/IBM/sarama"
 
 	"outbox-relay/internal/kafka/conn"
+	"outbox-relay/internal/support/pace"
 )
 
 // Range is the offsets with From <= offset < End.
@@ -76,7 +77,12 @@ func (c *Cluster) ReadTopics(
 			}
 		}
 	}
-	f := fetcher{clientID: c.o.ClientID, visit: visit}
+
+	pacer := pace.FromContext(ctx)
+	f := fetcher{clientID: c.o.ClientID, visit: func(m *sarama.ConsumerMessage) error {
+		pacer.Step()
+		return visit(m)
+	}}
 	defer f.close()
 	for address, its := range led {
 		if err := c.fetchTogether(ctx, &f, address, its); err != nil {
@@ -90,8 +96,12 @@ func (c *Cluster) ReadTopics(
 func (c *Cluster) fetchTogether(ctx context.Context, f *fetcher, address string, cursors []*cursor) error {
 	for ctx.Err() == nil {
 		var share *Share
+		most := togetherBytes
+		if pace.FromContext(ctx).Active() {
+			most = pacedBytes
+		}
 		for _, u := range cursors {
-			u.limit = c.sizes.limit(u, u.End)
+			u.limit = c.sizes.limit(u, u.End, most)
 			if u.Shared == nil {
 				continue
 			}

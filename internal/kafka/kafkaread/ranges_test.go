@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"outbox-relay/internal/kafka/conn"
+	"outbox-relay/internal/support/pace"
 	"outbox-relay/internal/testkit/sandbox"
 )
 
@@ -99,6 +100,16 @@ func TestRecordsDecodedInPlaceEqualThoseOfSarama(t *testing.T) {
 	slices.Sort(got)
 	if len(want) < 300 || len(want) > 400 || !slices.Equal(got, want) {
 		t.Errorf("%d records differ from sarama's %d, of 400 that were committed", len(got), len(want))
+	}
+
+	// A paced read asks for less than many of these batches need.
+	var pacer pace.Pacer
+	pacer.Until(time.Now().Add(time.Hour))
+	got = nil
+	_, err = c.ReadTopics(pace.NewContext(ctx, &pacer), ranges, into(&got))
+	sandbox.Require(t, err)
+	if slices.Sort(got); !slices.Equal(got, want) {
+		t.Errorf("the %d records of a paced read differ from sarama's %d", len(got), len(want))
 	}
 
 	// The first of two readers sizes its requests by now. The second cannot fetch at all.

@@ -147,7 +147,7 @@ func (v *Shared) replay(ctx context.Context, f *fetcher, leader string, u *curso
 		c, until := v.find(leader, u)
 		v.share.mu.Unlock()
 		if c == nil {
-			u.limit = v.share.sizes.limit(u, until)
+			u.limit = v.share.sizes.limit(u, until, togetherBytes)
 			return nil
 		}
 

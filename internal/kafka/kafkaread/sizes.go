@@ -11,6 +11,9 @@ const (
 	sizeMargin = 1.05
 	// sizeMemory is how many bytes of a topic the estimate rests on, roughly.
 	sizeMemory = 1 << 20
+	// pacedBytes is what a paced read asks of each partition. A broker sends a response on a thread that also serves
+	// producers and consumers, and takes milliseconds to encrypt a large one.
+	pacedBytes = 16 << 10
 	// maxTopics bounds what is remembered by topic.
 	maxTopics = 10_000
 )
@@ -79,8 +82,8 @@ func (s *sizes) learn(topic string, e extent) {
 	s.topics[topic] = d
 }
 
-// limit returns the bytes to ask for, so that a cursor gets to an offset.
-func (s *sizes) limit(u *cursor, until int64) int32 {
+// limit returns the bytes to ask for, so that a cursor gets to an offset. It exceeds most only to fit a whole batch.
+func (s *sizes) limit(u *cursor, until int64, most int) int32 {
 	s.mu.Lock()
 	d, known := s.topics[u.topic]
 	s.mu.Unlock()
@@ -88,7 +91,7 @@ func (s *sizes) limit(u *cursor, until int64) int32 {
 		d = firstGuess
 	}
 
-	estimate := sizeMargin * max(float64(until-u.From)*d.bytes/d.offsets, d.bytes/d.batches)
+	estimate := sizeMargin * max(min(float64(until-u.From)*d.bytes/d.offsets, float64(most)), d.bytes/d.batches)
 	return int32(min(max(estimate+1, float64(u.least)), togetherBytes))
 }
 

@@ -1,13 +1,29 @@
 package audit
 
-import "context"
+import (
+	"context"
+	"time"
+)
 
 // The audit reads every new row from the same MySQL server as the relay, so a large pass can slow publishing down. This
-// file has two ways in which a pass reduces that load: it lets the relay publish a backlog first, and it selects fewer
-// columns when it can take the rows' values from the binlog.
+// file has three ways in which a pass reduces that load: it works in short slices while it is on schedule, it lets the
+// relay publish a backlog first, and it selects fewer columns when it can take the rows' values from the binlog.
 
 // largeBacklogRows is the number of new ids from which reading the tables would slow the relay down.
 const largeBacklogRows = 20_000
+
+// paceReading paces the reading of the tables and the binlog during the first half of audit.delay. That costs no time,
+// because the pass has to wait for the end of the delay anyway. A pass that is catching up began long ago, so it is not
+// paced.
+func (p *pass) paceReading() { p.pacer.Until(p.began.Add(p.opts.Delay / 2)) }
+
+// paceComparison paces the comparison with Kafka, unless the pass is catching up. Every pause there postpones the
+// result, so the pacing ends after a quarter of audit.delay.
+func (p *pass) paceComparison() {
+	if !p.isCatchingUp {
+		p.pacer.Until(time.Now().Add(p.opts.Delay / 4))
+	}
+}
 
 // awaitLargeBacklog waits, before the tables are read, until the relay has published the rows of a large pass. The pass
 // would have to wait for the relay afterwards anyway. In poll mode, where p.position is nil, it does not wait.

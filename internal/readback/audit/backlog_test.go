@@ -2,6 +2,7 @@ package audit
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"outbox-relay/binlog/gtid"
@@ -21,5 +22,35 @@ func TestOnlyALongPassWaitsForTheRelayBeforeItReads(t *testing.T) {
 		if err := p.awaitLargeBacklog(t.Context()); err != nil || waited != want {
 			t.Errorf("from id 1000 to %s: waited %t, %v", last, waited, err)
 		}
+	}
+}
+
+func TestAPassIsPacedOnlyWhileItIsOnSchedule(t *testing.T) {
+	t.Parallel()
+	const delay = time.Minute
+	reading, comparison := (*pass).paceReading, (*pass).paceComparison
+	for name, c := range map[string]struct {
+		begin        func(*pass)
+		age          time.Duration // of the pass's target
+		isCatchingUp bool
+		want         time.Duration
+	}{
+		"reading":                     {reading, 0, false, delay / 2},
+		"reading after a slow start":  {reading, 20 * time.Second, false, 10 * time.Second},
+		"reading while catching up":   {reading, 2 * delay, true, 0},
+		"comparing":                   {comparison, delay, false, delay / 4},
+		"comparing while catching up": {comparison, 2 * delay, true, 0},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			began := time.Now()
+			a := New(&Options{Delay: delay}, nil, auditing.Hooks{})
+			p := &pass{Auditor: a, began: began.Add(-c.age), isCatchingUp: c.isCatchingUp}
+			for c.begin(p); p.pacer.Active(); {
+				time.Sleep(time.Second)
+			}
+			if got := time.Since(began); got != c.want {
+				t.Errorf("%s: paced for %v, want %v", name, got, c.want)
+			}
+		})
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
 	"outbox-relay/internal/status"
+	"outbox-relay/internal/support/pace"
 	"outbox-relay/internal/table/rulehistory"
 )
 
@@ -33,11 +34,13 @@ type pass struct {
 	previous     state              // the progress at the start of this pass
 	reader       *outboxread.Reader // lists and reads the tables; reader.Binlog is nil in poll mode
 	conn         *mysqlconn.Conn
-	window       *verify.Window      // compares the rows with Kafka, preferring a row's INSERT if it has both
-	removedRules rulehistory.Rules   // rules removed since the last pass, whose tables are audited one last time
-	walks        []*tableWalk        // one for each table that has a walk column and can be read
-	coverage     []status.AuditTable // one for each of reader.Tables, in the same order
-	sample       *sample             // the rows of which only the keys are read; nil if all rows are read in full
+	scanConn     outboxread.ConnCache // the second connection, on which the rows are read
+	window       *verify.Window       // compares the rows with Kafka, preferring a row's INSERT if it has both
+	removedRules rulehistory.Rules    // rules removed since the last pass, whose tables are audited one last time
+	pacer        pace.Pacer           // lets the pass yield to publishing; the pass's context carries it too
+	walks        []*tableWalk         // one for each table that has a walk column and can be read
+	coverage     []status.AuditTable  // one for each of reader.Tables, in the same order
+	sample       *sample              // the rows of which only the keys are read; nil if all rows are read in full
 
 	readFromStart  map[string]bool                 // polled tables that are new or reuse ids, so all their rows are read
 	excludedTables map[catalog.TableName]bool      // tables that this pass cannot read, and leaves to a later pass
@@ -78,6 +81,7 @@ func (a *Auditor) runPass(tailCtx context.Context) (err error) {
 		failed:    map[string][]idRange{},
 		idColumns: map[string][]string{}, idColumnsChanged: map[string]bool{},
 	}
+	ctx = pace.NewContext(ctx, &p.pacer)
 	a.withLock(func() { p.previous = a.state })
 	p.removedRules = p.findRemovedRules()
 	if len(p.removedRules) > 0 {
@@ -120,6 +124,7 @@ func (a *Auditor) runPass(tailCtx context.Context) (err error) {
 	if err := p.chooseTarget(ctx); err != nil {
 		return err
 	}
+	p.paceReading()
 	// A record's position header identifies its row, unless the mode, the table's name or its primary key has changed.
 	positionsChanged := p.previous.ModeSwitched ||
 		slices.ContainsFunc(p.walks, func(w *tableWalk) bool { return w.renamed || w.primaryKeyChanged() })
@@ -131,6 +136,7 @@ func (a *Auditor) runPass(tailCtx context.Context) (err error) {
 	p.loadOverflowRanges()
 	p.sample = p.newSample(verifier.TempDir)
 	defer p.sample.close()
+	defer p.scanConn.Close()
 
 	// Read the tables, wait until the relay has published their rows, and then read the binlog. A large pass also waits
 	// before it reads the tables. reloadRenames fails the pass if a newly known rename may explain a column mismatch.
@@ -150,6 +156,7 @@ func (a *Auditor) runPass(tailCtx context.Context) (err error) {
 	if err := p.completeSample(ctx); err != nil {
 		return err
 	}
+	p.scanConn.Close() // it would be idle for the rest of the delay
 
 	// The binlog has now shown which rows the relay skipped. Any other row must have a schema.
 	for id, err := range p.schemaErrors {
@@ -174,6 +181,7 @@ func (a *Auditor) runPass(tailCtx context.Context) (err error) {
 	if err := p.awaitDelay(ctx); err != nil {
 		return err
 	}
+	p.paceComparison()
 	if err := p.findLateRows(ctx); err != nil {
 		return err
 	}

@@ -28,6 +28,8 @@ import (
 //     has run, so runPass decides later.
 //  5. The schema cannot be loaded for more rows than the relay has skipped. The error is returned.
 func (p *pass) addRow(row *outboxread.Row) error {
+	p.pacer.Step()
+
 	// Leave out two kinds of rows that earlier passes have dealt with. The first was audited before a restart, and is only
 	// read again as part of a wider id range. The second is marked as failed in a table that those passes could not read.
 	// They have compared its INSERT instead.
@@ -102,9 +104,6 @@ func (p *pass) withoutFailedStatus(row *outboxread.Row) *outboxread.Row {
 
 // readTables adds the new rows of each table to the comparison.
 func (p *pass) readTables(ctx context.Context) error {
-	var connCache outboxread.ConnCache
-	defer connCache.Close()
-
 	ended := time.Now()
 	// If every row is compared in the version of its INSERT, the SELECT does not need all columns.
 	narrow := p.comparesInserts()
@@ -121,7 +120,7 @@ func (p *pass) readTables(ctx context.Context) error {
 			}
 		}
 
-		how := outboxread.Scan{ConnCache: &connCache, OnlyNeededColumns: narrow, ExtraColumns: w.extraKeyColumns}
+		how := outboxread.Scan{ConnCache: &p.scanConn, OnlyNeededColumns: narrow, ExtraColumns: w.extraKeyColumns}
 		return p.tolerateMalformed(w, p.readSampled(ctx, w, how))
 	})
 }

@@ -199,6 +199,7 @@ func (p *pass) scanRemainingKeys(ctx context.Context, w *tableWalk, after string
 			if ok, err := result.Next(cells); !ok {
 				return err
 			}
+			p.pacer.Step()
 			if w.isAutoIncrement {
 				id, _ := strconv.ParseUint(string(cells[0]), 10, 64) // the range contains only non-negative integers
 				if err := w.recordID(ctx, p.reader.Login, id); err != nil {
@@ -317,8 +318,6 @@ func (p *pass) readUnmatched(ctx context.Context) (found bool, err error) {
 		return false, err
 	}
 
-	var connCache outboxread.ConnCache
-	defer connCache.Close()
 	err = p.eachWalk(ctx, func(w *tableWalk) error {
 		i := slices.IndexFunc(s.keyScans, func(k *keyScan) bool { return k.tableWalk == w })
 		if i < 0 || len(s.keyScans[i].unmatched) == 0 {
@@ -326,7 +325,7 @@ func (p *pass) readUnmatched(ctx context.Context) (found bool, err error) {
 		}
 
 		found = true
-		how := outboxread.Scan{ConnCache: &connCache, OnlyNeededColumns: true, ExtraColumns: w.extraKeyColumns,
+		how := outboxread.Scan{ConnCache: &p.scanConn, OnlyNeededColumns: true, ExtraColumns: w.extraKeyColumns,
 			Ranges: s.keyScans[i].unmatchedRanges()}
 		table := w.table
 		table.OrderBy = w.column

@@ -12,6 +12,8 @@ package prefilter
 import (
 	"context"
 	"fmt"
+
+	"outbox-relay/internal/support/pace"
 )
 
 // Side is the kind of an item.
@@ -103,7 +105,7 @@ func (f *Filter) Match(ctx context.Context, onUnmatched UnmatchedFunc) (matched 
 			}
 
 			clear(groups)
-			n, err := f.matchBatch(groupBatch{part: part, round: round, rounds: rounds}, groups, onUnmatched)
+			n, err := f.matchBatch(ctx, groupBatch{part: part, round: round, rounds: rounds}, groups, onUnmatched)
 			if err != nil {
 				return 0, err
 			}
@@ -126,10 +128,12 @@ func (batch groupBatch) has(it *item) bool {
 
 // matchBatch does the work of Match for one batch. groups is an empty map that it uses as working memory.
 func (f *Filter) matchBatch(
-	batch groupBatch, groups map[uint64]group, onUnmatched UnmatchedFunc,
+	ctx context.Context, batch groupBatch, groups map[uint64]group, onUnmatched UnmatchedFunc,
 ) (matched int64, err error) {
 	// Summarize each group of the batch.
+	pacer := pace.FromContext(ctx)
 	err = f.items.each(batch.part, func(it *item) error {
+		pacer.Step()
 		if batch.has(it) {
 			groups[it.Group] = groups[it.Group].with(it)
 		}
