@@ -6,9 +6,11 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"outbox-relay/internal/mysql/lease"
+	"outbox-relay/internal/status"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/relay/standby"
 )
@@ -26,6 +28,8 @@ type Relay struct {
 	standby *standby.Monitor
 
 	watchdog watchdog
+	// restingCause is the cause in the latest status of watchStatus, while that status is too long to take often.
+	restingCause atomic.Pointer[status.Cause]
 
 	inherited *tenure // passes from one relay to the next during a reload
 	// behindSince is how far this instance is known to have read: the time at which it became active, and later the last

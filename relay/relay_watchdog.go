@@ -203,7 +203,8 @@ func (r *Relay) watchStatus(ctx context.Context) {
 	defer t.Stop()
 	loggedCause, loggedRole := status.CauseStarting, status.RoleStandby
 	warnedOfPurge := false
-	r.watchdog.status.enter(phaseWorking) // and never waiting, because the ticker is faster than the watchdog's
+	var restsUntil time.Time
+	defer r.restingCause.Store(nil)
 	for {
 		select {
 		case <-ctx.Done():
@@ -211,7 +212,18 @@ func (r *Relay) watchStatus(ctx context.Context) {
 		case <-t.C:
 		}
 
+		r.watchdog.status.enter(phaseWorking) // and never waiting, because this ticker is faster than the watchdog's
+		if time.Now().Before(restsUntil) {
+			continue
+		}
+
 		s := r.watchedStatus()
+		if rest := status.Rest(&s); rest > 0 {
+			restsUntil = time.Now().Add(rest)
+			r.restingCause.Store(new(s.Cause))
+		} else {
+			r.restingCause.Store(nil)
+		}
 
 		switch {
 		case s.PurgeNear != "" && !warnedOfPurge:

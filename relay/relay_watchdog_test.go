@@ -11,6 +11,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/sink"
 	"outbox-relay/internal/status"
 	"outbox-relay/relay"
@@ -168,4 +169,35 @@ func wantFrozen(t *testing.T, g *rig, part string) {
 		t.Errorf("%s is frozen, but the relay still runs", part)
 		g.cancel()
 	}
+}
+
+func TestAnIdleRelayTakesFewerStatusesWhileManyTopicsAreStalled(t *testing.T) {
+	scenario(t, func(t *testing.T, g *rig) {
+		var calls atomic.Int64
+		var hangs atomic.Bool
+		released := make(chan struct{})
+		open := g.output.Sink
+		g.output.Sink = func(h sink.Hooks, reg prometheus.Registerer) (sink.Sink, error) {
+			s, err := open(h, reg)
+			return hookedSink{s, func(string) {
+				if calls.Add(1); hangs.Load() {
+					<-released
+				}
+			}}, err
+		}
+		g.sink.stats.Stalled = slices.Repeat([]problem.Problem{{Code: problem.TopicStalled, What: "missing"}}, 2000)
+		g.options.Target.WatchSink = true
+		g.start()
+
+		after(time.Minute)
+		if n := calls.Load(); n < 10 || n > 15 {
+			t.Errorf("%d statuses in a minute", n)
+		}
+
+		hangs.Store(true)
+		after(40 * time.Second)
+		wantFrozen(t, g, "the status call")
+		close(released)
+		after(time.Minute)
+	})
 }

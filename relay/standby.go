@@ -28,7 +28,12 @@ func (r *Relay) monitorFitness(ctx context.Context, yield func()) {
 // monitoredRelay implements standby.Relay.
 type monitoredRelay struct{ r *Relay }
 
-func (m monitoredRelay) Cause() status.Cause { return m.r.Status().Cause }
+func (m monitoredRelay) Cause() status.Cause {
+	if recent := m.r.restingCause.Load(); recent != nil {
+		return *recent
+	}
+	return m.r.Status().Cause
+}
 func (m monitoredRelay) Active() bool        { return m.r.active() }
 func (m monitoredRelay) Paused() bool        { return !m.r.pause.pausedSince().IsZero() }
 func (m monitoredRelay) HasCheckpoint() bool { return m.r.history.last.Load() != nil }

@@ -68,9 +68,9 @@ func NewJournal(status func() Status, log *slog.Logger) *Journal {
 
 // Run follows the relay's status until ctx ends.
 func (j *Journal) Run(ctx context.Context) {
-	for backoff.Sleep(ctx, journalInterval) == nil {
+	for rest := time.Duration(0); backoff.Sleep(ctx, journalInterval+rest) == nil; {
 		j.mu.Lock()
-		j.update()
+		rest = Rest(j.update())
 		j.mu.Unlock()
 	}
 }
@@ -162,8 +162,8 @@ func (l *listing) split(open []*incident) (listed, unlisted []*incident) {
 	return listed, unlisted
 }
 
-// update logs what has changed since the previous call. mu is held.
-func (j *Journal) update() {
+// update logs what has changed since the previous call, and returns the status that it has read. mu is held.
+func (j *Journal) update() *Status {
 	l := newListing(j.status())
 	j.open = slices.DeleteFunc(j.open, func(in *incident) bool { return in.ended })
 
@@ -191,6 +191,7 @@ func (j *Journal) update() {
 			j.noteUnlisted(in, l, in.successorAmong(listed))
 		}
 	}
+	return &l.Status
 }
 
 // noteListed logs p if it is new, or if it continues an incident under another id or code. in is the incident of p, or

@@ -1,6 +1,7 @@
 package status
 
 import (
+	"context"
 	"log/slog"
 	"regexp"
 	"strconv"
@@ -280,4 +281,19 @@ func TestEachOfManyTopicsIsLoggedOnceWhenItStallsAndWhenItRecovers(t *testing.T)
 				opened, resolved, count("\n"), len(s.journal.open))
 		}
 	})
+}
+
+func TestTheJournalRestsAfterALongStatus(t *testing.T) {
+	t.Parallel()
+	for topics, want := range map[int]int{0: 60, 99: 60, 400: 30, 2000: 10, 50_000: 10} {
+		synctest.Test(t, func(t *testing.T) {
+			r := &countingRelay{status: Status{Sink: Sink{Stalled: make([]string, topics)}}}
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute+time.Millisecond)
+			defer cancel()
+			NewJournal(r.Status, slog.New(slog.DiscardHandler)).Run(ctx)
+			if r.calls != want {
+				t.Errorf("with %d stalled topics, it takes %d statuses in a minute, want %d", topics, r.calls, want)
+			}
+		})
+	}
 }
