@@ -91,13 +91,14 @@ var outboxQuery = fmt.Sprintf(`SELECT idempotency_key, aggregate_id, event_type,
 	tracedEvents)
 
 func (r *Run) outboxRows(ctx context.Context, orders []string) (events []EventTrace, err error) {
-	literals := "NULL"
+	literals := []string{"NULL"} // a list must not be empty
 	for _, id := range orders {
-		literals += fmt.Sprintf(", X'%x'", id)
+		literals = append(literals, fmt.Sprintf("X'%x'", id))
 	}
 	var parts []string
 	for _, role := range shop.Services {
-		names := strings.NewReplacer("$service", string(role), "$row", cmp.Or(rowStates[role], "''"), "$orders", literals)
+		names := strings.NewReplacer("$service", string(role), "$row", cmp.Or(rowStates[role], "''"),
+			"$orders", strings.Join(literals, ", "))
 		parts = append(parts, names.Replace(outboxQuery))
 	}
 
