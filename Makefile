@@ -295,8 +295,8 @@ bench: ## Compare with Debezium and a plain relay [BENCH=drain-mixed QUICK=1 BEN
 	$(GO) run ./internal/testkit/bench $(if $(QUICK),-quick) $(if $(BENCH_OUT),-out $(abspath $(BENCH_OUT))) $(BENCH)
 
 .PHONY: bench-features
-bench-features: ## Compare each feature with the default rule [FEATURES='avro kit' ROUNDS=3 ROWS=100000 PROFILES=dir]
-	@$(GO) run ./internal/testkit/bench features -rounds $(or $(ROUNDS),3) -rows $(or $(ROWS),100000) \
+bench-features: ## Compare each feature with the default rule [FEATURES='avro kit' ROUNDS=3 ROWS=60000 PROFILES=dir]
+	@$(GO) run ./internal/testkit/bench features -rounds $(or $(ROUNDS),3) -rows $(or $(ROWS),60000) \
 	  -cpuprofile '$(PROFILES)' $(FEATURES)
 
 include internal/testkit/stress.mk

@@ -43,7 +43,7 @@ func featuresCommand(ctx context.Context, args []string, out io.Writer) error {
 	var f drainFlags
 	flags := flag.NewFlagSet("features [flags] [NAME...]", flag.ContinueOnError)
 	flags.IntVar(&f.rounds, "rounds", 3, "runs of each feature on each input")
-	flags.IntVar(&f.rows, "rows", 100_000, "rows of the small input; the large input has a hundredth as many")
+	flags.IntVar(&f.rows, "rows", 60_000, "rows of the small input; the large input has a hundredth as many")
 	flags.StringVar(&f.program, "relay", "", "the relay's program (default: built from the working tree)")
 	flags.StringVar(&f.cpuprofile, "cpuprofile", "", "folder for CPU profiles of the relay")
 	if err := flags.Parse(args); err != nil {
@@ -76,7 +76,7 @@ func featuresCommand(ctx context.Context, args []string, out io.Writer) error {
 	return failures
 }
 
-// chooseFeatures returns the default rule and the features whose names begin with one of these, or all if there is none.
+// chooseFeatures returns the default rule and each feature whose name begins with one of names. No names select all.
 func chooseFeatures(names []string) ([]feature, error) {
 	all := allFeatures()
 	for _, name := range names {

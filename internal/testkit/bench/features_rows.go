@@ -200,7 +200,7 @@ var orderSchemas = map[string]string{
 		message Line { string sku = 1; int64 quantity = 2; double price = 3; }`,
 }
 
-// orderRegistry simulates a Schema Registry. The relay caches a schema, so a real registry would not change the figures.
+// orderRegistry simulates a Schema Registry. The relay caches schemas, so a real one would give the same figures.
 func orderRegistry() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /schemas/types", func(w http.ResponseWriter, _ *http.Request) {

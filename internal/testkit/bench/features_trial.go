@@ -202,10 +202,11 @@ func (t *trial) limitSize(ctx context.Context, limit int) error {
 	if err := admin.IncrementalAlterConfig(sarama.TopicResource, t.topic, change, false); err != nil {
 		return err
 	}
+
+	topic := []*sarama.ConfigResource{{Type: sarama.TopicResource, Name: t.topic, ConfigNames: []string{name}}}
 	return sandbox.Poll(ctx, func() (bool, error) {
-		entries, err := admin.DescribeConfig(
-			sarama.ConfigResource{Type: sarama.TopicResource, Name: t.topic, ConfigNames: []string{name}})
-		return len(entries) == 1 && entries[0].Value == value, err
+		found, err := admin.DescribeConfigs(topic, sarama.DescribeConfigsOptions{})
+		return len(found) == 1 && len(found[0].Configs) == 1 && found[0].Configs[0].Value == value, err
 	})
 }
 
