@@ -57,6 +57,7 @@ func TestStatusIsNotCaughtUpWhileAFullBufferLeavesRowsUnread(t *testing.T) {
 		"permanently discard the rows that wait")
 	s.prints(0, "status --live", "alive")
 	_, page := s.get("/")
+	page = strings.ReplaceAll(page, "<wbr>", "") // where a long name may break
 	holds(t, page, []string{"<pre>kafka-topics.sh --bootstrap-server", missing + ` <span class="state bad">stalled`})
 }
 

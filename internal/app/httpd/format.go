@@ -3,6 +3,7 @@ package httpd
 import (
 	"fmt"
 	"math"
+	"regexp"
 	"strings"
 
 	"outbox-relay/internal/support/quote"
@@ -61,3 +62,20 @@ func quantity(n int, noun string) string {
 }
 
 func size(bytes float64) string { return quote.Bytes(int64(bytes)) }
+
+// longName matches a name that may not fit into one line on a phone.
+var longName = regexp.MustCompile(`[\w.-]{25,}`)
+
+// unbroken splits text after the dots and underscores in its long names. The page lets a line break there, so that it
+// need not break in the middle of a word.
+func unbroken(text string) (parts []string) {
+	start := 0
+	for _, name := range longName.FindAllStringIndex(text, -1) {
+		for i := name[0] + 1; i < name[1]; i++ {
+			if text[i-1] == '.' || text[i-1] == '_' {
+				parts, start = append(parts, text[start:i]), i
+			}
+		}
+	}
+	return append(parts, text[start:])
+}

@@ -215,7 +215,7 @@ func TestAReadyRelayShowsFailedRowsAndAFailedReload(t *testing.T) {
 		_, body := ask(t, http.MethodGet, start(t, s,
 			gauge("pending_rows", source, 0), gauge("failed_rows", source, failures), gauge("poison_total", source, failures)))
 		for _, text := range []string{
-			"The last reload failed", "limitz", `warn"><h2>Failed rows`, `warn"><h2>Poison rows</h2><strong>1<`,
+			"The last reload failed", "limitz", `<h2>Failed rows`, `<h2>Poison rows</h2><strong>1<`,
 		} {
 			if got := strings.Count(body, text); got != failures {
 				t.Errorf("with %d failures, the page has %q %d times", failures, text, got)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/status"
 	"outbox-relay/internal/support/quote"
 )
@@ -157,38 +158,50 @@ func (s source) Headroom() tile {
 // recent count. In both cases the tile shows only the failed rows, if there are any.
 func (s source) Pending() *tile {
 	totals := s.Trend.figures.totals
+	var color tone // a row that an operator has discarded stays failed, although nothing is wrong any more
+	if totals["failed_rows"] > 0 && s.hasUnresolvedRows() {
+		color = warn
+	}
+
 	rows, ok := totals["pending_rows"]
 	if !ok || !s.Polling() || s.Stall != nil {
 		if failed := totals["failed_rows"]; failed > 0 {
-			return &tile{Label: "Failed rows", Value: number(failed), Note: "marked as failed in their tables", Tone: warn}
+			return &tile{Label: "Failed rows", Value: number(failed), Note: "marked as failed in their tables", Tone: color}
 		}
 		return nil
 	}
 
-	t := &tile{Label: "Pending rows", Value: number(rows), Note: number(totals["failed_rows"]) + " failed"}
+	t := &tile{Label: "Pending rows", Value: number(rows), Note: number(totals["failed_rows"]) + " failed", Tone: color}
 	if rows >= pendingCountLimit {
 		t.Value += "+"
 	}
-	if totals["failed_rows"] > 0 {
+	return t
+}
+
+// Poison returns the tile for the running total of poison rows. A total says nothing about the present, so the tile is
+// colored only while such rows still need an operator.
+func (s source) Poison() tile {
+	totals := s.Trend.figures.totals
+	t := tile{
+		Label: "Poison rows", Value: number(totals["poison_total"]),
+		Note: "in total since the last start or reload, with " + quantity(int(totals["dead_letters_total"]), "dead letter"),
+	}
+	if parked := s.Sink.ParkedKeys; parked > 0 && totals["poison_total"] == 0 { // parked before a restart
+		t.Label, t.Value, t.Note = "Parked keys", number(float64(parked)), "until the dead letters are redriven"
+	} else if parked > 0 {
+		t.Note += "; " + quantity(parked, "parked key") + " now"
+	}
+	if t.Value != "0" && (s.Sink.ParkedKeys > 0 || s.hasUnresolvedRows()) {
 		t.Tone = warn
 	}
 	return t
 }
 
-func (s source) Poison() tile {
-	totals := s.Trend.figures.totals
-	t := tile{
-		Label: "Poison rows", Value: number(totals["poison_total"]),
-		Note: quantity(int(totals["dead_letters_total"]), "dead letter") + ", " +
-			quantity(s.Sink.ParkedKeys, "parked key"),
-	}
-	if totals["poison_total"] == 0 && s.Sink.ParkedKeys > 0 { // parked before a restart
-		t.Label, t.Value = "Parked keys", number(float64(s.Sink.ParkedKeys))
-	}
-	if t.Value != "0" {
-		t.Tone = warn
-	}
-	return t
+// hasUnresolvedRows reports whether a listed problem is about rows that the relay could not publish.
+func (s source) hasUnresolvedRows() bool {
+	return slices.ContainsFunc(s.list(), func(p problem.Problem) bool {
+		return p.Covers(problem.PoisonRow) || p.Covers(problem.DeadLetters) || p.Covers(problem.RowsSkipped)
+	})
 }
 
 // Audited returns nil unless the relay audits.

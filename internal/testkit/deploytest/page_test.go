@@ -63,7 +63,7 @@ kafka: {brokers: [%q]}
 	if got := b.Eval("%s", drawn); got != "2" {
 		t.Errorf("%s charts show the backlog", got)
 	}
-	b.Screenshot("healthy")
+	checkLayout(t, b, "healthy")
 	if got := b.Eval("%s", linesOfALongFigure); got != "1" {
 		t.Errorf("a figure takes %s lines in one of six tiles", got)
 	}
@@ -81,18 +81,16 @@ kafka: {brokers: [%q]}
 	}
 	expectHalt()
 	b.Shows("header .state", "Halted")
-	b.Screenshot("halted")
+	b.WaitText(".tile.warn h2", "^Poison rows$")
+	checkLayout(t, b, "halted")
 	b.Emulate(390, 1400, "dark")
-	if b.Eval("document.documentElement.scrollWidth > innerWidth") == "true" {
-		t.Error("the page is too wide for a phone")
-	}
 	b.Screenshot("phone")
 
 	b.Emulate(1400, 1000, "dark")
 	b.Open(b.Eval(`document.querySelector("nav a").href`))
 	b.WaitText("#sources :is(a, .state)", `^orders-eu\|Halted\|orders-us\|Possible loss$`)
 	expectHalt()
-	b.Screenshot("sources")
+	checkLayout(t, b, "sources")
 
 	// The command stays selected through an update, and works when it is pasted.
 	const giveUp = `[...document.querySelectorAll("pre")].find(p => p.textContent.includes(" --give-up "))`
@@ -105,16 +103,15 @@ kafka: {brokers: [%q]}
 	}
 	paste(b.Eval("getSelection().toString().trim()") + " --yes")
 	b.WaitText("header .state, .poison_row", "^Possible loss$")
-	b.Emulate(390, 1400, "light")
-	if b.Eval("document.documentElement.scrollWidth > innerWidth") == "true" {
-		t.Error("a possible loss is too wide for a phone")
-	}
-	b.Screenshot("loss")
-	b.Emulate(1400, 1000, "light")
+	checkLayout(t, b, "loss")
 	paste(b.Text(".possible_loss pre") + " --nothing-deleted --yes")
 	b.WaitText("header .state, .possible_loss, .rows_skipped", "^Ready$")
 
 	b.WaitText("#topics td:nth-child(3)", "^3,601$") // the skip began a new session
+
+	b.Open("http://" + addr + "/?source=eu")
+	b.WaitText(".tile", `Poison rows1in total`)
+	b.Shows(".tile.warn", "") // the row needs no operator any more
 
 	must(t, eu.Exec(t.Context(), "INSERT INTO "+o.table+" VALUES ('b', '"+o.name+"-missing', 1, 'Placed', '1')"))
 	b.WaitText("#topics .state", "^stalled$")
