@@ -22,7 +22,7 @@ var templates = sync.OnceValue(func() *template.Template {
 	return template.Must(template.New("").Funcs(template.FuncMap{
 		"number": number, "duration": duration, "size": size, "visible": quote.Terminal, "names": names,
 		"unbroken": unbroken,
-		"since": func(t time.Time) string { return duration(time.Since(t).Seconds()) },
+		"since":    func(t time.Time) string { return duration(time.Since(t).Seconds()) },
 	}).ParseFS(files, "templates/*.html"))
 })
 
