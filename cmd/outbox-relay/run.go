@@ -10,7 +10,6 @@ import (
 	"os"
 	"os/signal"
 	"runtime"
-	"runtime/debug"
 	"slices"
 	"syscall"
 	"time"
@@ -27,7 +26,6 @@ import (
 	"outbox-relay/internal/app/systemd"
 	"outbox-relay/internal/status"
 	"outbox-relay/internal/support/async"
-	"outbox-relay/internal/tracing"
 	"outbox-relay/relay"
 )
 
@@ -261,37 +259,6 @@ func openRunner(
 	}
 	sourceReg.MustRegister(buildInfo(), &status.Collector{Relay: runner}, app.CertificateGauges{Runner: runner})
 	return runner, nil
-}
-
-// limitMemory sets the garbage collector's memory limit to what the configuration needs, unless GOMEMLIMIT is set.
-func limitMemory(cfg *config.Config) {
-	const (
-		base      = 20 << 20 // code, stacks, connection buffers and one request per broker being encoded
-		perSource = 2 << 20  // for each further source: connections and their buffers
-
-		perAudit = 1700 << 10 // for each further audit: its binlog reader and connections
-	)
-	limit := base + int64(cfg.Limits.Buffer) + perSource*int64(max(len(cfg.Sources)-1, 0))
-	if cfg.Audit.Enabled {
-		limit += perAudit * int64(max(len(cfg.Sources)-1, 0))
-	}
-	if cfg.Tracing.Enabled {
-		limit += tracing.Memory
-	}
-	switch {
-	case os.Getenv("GOMEMLIMIT") != "":
-	case cfg.Audit.Enabled, slices.ContainsFunc(cfg.Each(), cleansUp):
-		keepRoomForGarbage(limit)
-	default:
-		debug.SetMemoryLimit(limit)
-	}
-}
-
-// cleansUp reports whether a source marks or deletes rows.
-func cleansUp(source *config.Config) bool {
-	return slices.ContainsFunc(source.Tables, func(t config.Table) bool {
-		return t.AfterPublish.Action == config.ActionMark || t.AfterPublish.Action == config.ActionDelete
-	})
 }
 
 // limitProcessors gives each source one processor, unless GOMAXPROCS is set. A source's goroutines then pass records to

@@ -29,6 +29,13 @@ func TestTheCollectorsLimitFollowsTheLiveData(t *testing.T) {
 	keepRoomForGarbage(limit)
 	live := make([]byte, limit)
 	sandbox.Eventually(t, "the limit to rise", func() bool { return afterCollection() > limit+garbageRoom })
+	if got := afterCollection(); got >= 2*limit {
+		t.Errorf("a buffer of %d bytes raised the limit to %d", limit, got)
+	}
 	runtime.KeepAlive(live)
 	sandbox.Eventually(t, "the limit to return", func() bool { return afterCollection() == limit })
+
+	pointers := make([]*byte, limit/8)
+	sandbox.Eventually(t, "data with pointers to get as much room", func() bool { return afterCollection() > 2*limit })
+	runtime.KeepAlive(pointers)
 }
