@@ -64,7 +64,7 @@ func neededMemory() int64 {
 	}
 	metrics.Read(samples)
 	total, live, withPointers, heap := samples[0], samples[1], samples[2], samples[3:]
-	needed := total.Value.Uint64() + live.Value.Uint64() + max(garbageRoom, withPointers.Value.Uint64())
+	needed := total.Value.Uint64() + live.Value.Uint64() + max(garbageRoom, 2*withPointers.Value.Uint64())
 	for _, part := range heap {
 		needed -= part.Value.Uint64()
 	}

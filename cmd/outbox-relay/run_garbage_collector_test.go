@@ -36,6 +36,6 @@ func TestTheCollectorsLimitFollowsTheLiveData(t *testing.T) {
 	sandbox.Eventually(t, "the limit to return", func() bool { return afterCollection() == limit })
 
 	pointers := make([]*byte, limit/8)
-	sandbox.Eventually(t, "data with pointers to get as much room", func() bool { return afterCollection() > 2*limit })
+	sandbox.Eventually(t, "data with pointers to get more room", func() bool { return afterCollection() > 3*limit })
 	runtime.KeepAlive(pointers)
 }
