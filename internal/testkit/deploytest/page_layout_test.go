@@ -24,7 +24,8 @@ const layoutFaults = `(() => {
 		if (own.some(a => lines.some(b => overlaps(a, b)))) faults.push("overlaps: " + text.data);
 		lines.push(...own);
 
-		for (const word of text.parentElement.matches("#topics th, .notice :is(p, li)") ? text.data.matchAll(/[a-z0-9]+/g) : []) {
+		const hasNames = text.parentElement.matches("#topics th, .notice :is(p, li)");
+		for (const word of hasNames ? text.data.matchAll(/[a-z0-9]+/g) : []) {
 			range.setStart(text, word.index);
 			range.setEnd(text, word.index + word[0].length);
 			if (range.getClientRects().length > 1) faults.push("broken: " + word[0]);
