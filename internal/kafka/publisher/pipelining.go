@@ -27,6 +27,10 @@ const (
 	// lets each request that needs the replica time out in turn. Together, those timeouts add up to produceTimeout.
 	shortTimeout = produceTimeout / maxEarly
 
+	// briefPause is how late a response may be before the early requests stop. Brokers often pause for that long, and a
+	// record that waited for the end of the pause would then need a further round trip.
+	briefPause = 10 * time.Millisecond
+
 	// distantRoundTrip is the shortest round trip at which early requests are sent.
 	distantRoundTrip = time.Millisecond
 	// roundTripProbes is how often a new connection to a distant broker measures the round trip.
@@ -108,7 +112,7 @@ func (t *responseTime) earlyAt(inFlight []*request, now time.Time) (time.Time, b
 	}
 
 	oldest, newest := inFlight[0], inFlight[len(inFlight)-1]
-	if late := now.Sub(oldest.sentAt) > t.network+2*t.broker; late {
+	if late := now.Sub(oldest.sentAt) > t.network+2*t.broker+briefPause; late {
 		return time.Time{}, false
 	}
 

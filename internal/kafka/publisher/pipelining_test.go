@@ -40,8 +40,8 @@ func TestWhenAnEarlyRequestMayBeSent(t *testing.T) {
 		"a nearby broker":                        {0.9, 0.1, sentAgo(now, 0.5), never},
 		"replication is slower than the network": {2, 2, sentAgo(now, 3), never},
 		"a backlog is being cleared":             {10, 2, withLarge, never},
-		"the oldest request is nearly late":      {10, 2, sentAgo(now, 14, 3), -1},
-		"the oldest request is late":             {10, 2, sentAgo(now, 14.1, 3), never},
+		"the oldest request is nearly late":      {10, 2, sentAgo(now, 24, 3), -1},
+		"the oldest request is late":             {10, 2, sentAgo(now, 24.1, 3), never},
 		"one place is left":                      {10, 2, sentAgo(now, 9, 8, 7, 6, 5, 4, 3), -1},
 		"no place is left":                       {10, 2, sentAgo(now, 10, 9, 8, 7, 6, 5, 4, 3), never},
 	} {
