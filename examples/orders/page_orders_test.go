@@ -85,6 +85,10 @@ func TestPageOffersOnlyWhatAScenarioSurvives(t *testing.T) {
 		t.Fatalf("the page offers %s operations", offered)
 	}
 
+	// Choosing another scenario does not hide why the form is disabled.
+	p.Eval(`{ const list = document.querySelector("#scenario"); list.selectedIndex = 1; list.onchange() }`)
+	p.WaitText("#status", "An order succeeds.* has not ended")
+
 	// Another tab may still show the buttons.
 	id := p.Eval(`document.querySelector("#orders button").title`)
 	for _, path := range []string{"orders", fmt.Sprintf("orders/%s/cancel", id), fmt.Sprintf("orders/%s/resolve", id)} {

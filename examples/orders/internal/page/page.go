@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"net"
 	"net/http"
+	"strings"
 	"time"
 
 	"outbox-relay/examples/orders/internal/lab"
@@ -80,7 +81,7 @@ func (s *server) state(w http.ResponseWriter, r *http.Request) {
 	if run != nil {
 		var err error
 		if state.Trace, err = run.Trace(r.Context()); err != nil {
-			state.TraceError = err.Error()
+			state.TraceError, _, _ = strings.Cut(err.Error(), "\n") // the databases usually fail for one reason
 		}
 	}
 	respond(w, state)

@@ -28,7 +28,10 @@ export function renderScenario(state, online) {
   const current = { failed: "failed", stopping: "", stopped: "" }[progress.phase] ?? "next";
   replace($("steps"), (chosen?.steps ?? []).map((step, i) =>
     element("li", { className: i < progress.done ? "done" : i === progress.done ? current : "" }, step.text)));
-  setText($("status"), online ? statusOf(progress) : "No response from the shop");
+  const anotherIsOpen = progress !== state && ["paused", "failed"].includes(state.phase);
+  const status = anotherIsOpen ?
+    `“${titleOf(state.scenario)}” has not ended. Stop it to place orders.` : statusOf(progress);
+  setText($("status"), online ? status : "No response from the shop");
 
   const busy = ["running", "stopping"].includes(state.phase);
   $("scenario").disabled = busy;
