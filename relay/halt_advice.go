@@ -53,6 +53,8 @@ func ruleRemedy(p *router.Poison) string {
 		return fallback + " and reload"
 	case p.Reason == router.ReasonInvalidHeaders && p.Field == router.PresetHeadersField:
 		return "leave the column out by adding columns: {headers: none} to " + rule + ", and reload"
+	case strings.HasPrefix(p.Field, "when"):
+		return "add a rule before " + rule + " that selects this row by another column, and reload"
 	case template && p.Reason == router.ReasonInvalidTopic:
 		return "make the name valid with the filter |topic or |replace in " + field + " and reload"
 	}

@@ -55,3 +55,14 @@ func TestAReadOnlyPrimaryIsOneProblem(t *testing.T) {
 		}
 	}
 }
+
+func TestTheReasonCountsTheStalledTopics(t *testing.T) {
+	stall := problem.New(problem.TopicStalled, "stalled since noon: topic a does not exist")
+	for topics, prefix := range map[int]string{1: "", 500: "500 topics are stalled, of which the first is "} {
+		st, want := new(status.Status), prefix+stall.What
+		st.Sink.Stalled = make([]string, topics)
+		if _, got := firstReason(new(Options), st, []blocker{blocking(status.CauseTopic, stall)}); got != want {
+			t.Errorf("%d topics: the reason is %q, want %q", topics, got, want)
+		}
+	}
+}

@@ -54,9 +54,13 @@ func firstReason(o *Options, st *status.Status, blockers []blocker) (status.Caus
 		return status.CauseHalted, st.Halted
 	}
 	for _, b := range blockers {
-		if !b.Latent {
-			return b.cause, b.Completed(o.withFlags).Line()
+		if b.Latent {
+			continue
 		}
+		if b.Code == problem.TopicStalled && len(st.Sink.Stalled) > 1 {
+			b.Problem = b.After(quote.Count(len(st.Sink.Stalled), "topic") + " are stalled, of which the first is ")
+		}
+		return b.cause, b.Completed(o.withFlags).Line()
 	}
 	return "", ""
 }

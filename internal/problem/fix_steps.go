@@ -78,7 +78,10 @@ func (p Problem) WithFix(complete func(command string) string) Problem {
 		}
 	case p.Code == TopicStalled && canDiscard && p.Countable:
 		if !p.Steps.Has(Publish) { // in poll mode, the problem already has a step that publishes the rows
-			const correct = "if the rows name a wrong topic, correct them in their table unless they were deleted, and run"
+			correct := "if the rows name a wrong topic, correct them in their table unless they were deleted, and run"
+			if slices.Contains(p.Includes, TopicStalled) {
+				correct = "for topic " + p.Topic + " alone: " + correct
+			}
 			p.Steps = p.Steps.insertBeforeGiveUp(Run(Publish, correct, complete(command)).Restarting())
 		}
 		discard := "to permanently discard the rows that wait for topic " + p.Topic + " and are not corrected, run"

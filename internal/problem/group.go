@@ -15,6 +15,11 @@ import (
 // probably separate mistakes.
 const maxUngrouped = 5
 
+// rerouteAll is the step that publishes the rows of any number of wrongly named topics.
+var rerouteAll = Do(`if the names are wrong, for example because they contain ids, add a rule whose "when" condition ` +
+	"selects all these rows and whose topic exists, and reload with SIGHUP; the other topics then get duplicates").
+	Restarting()
+
 // Groups returns the problems of list in their order, each in a group of its own. The exception is many topics that are
 // stalled for the same reason. They form one group, in the place of the first.
 func Groups(list []Problem) (groups [][]Problem) {
@@ -76,8 +81,7 @@ func Summary(group []Problem) Problem {
 func (p Problem) groupSteps() (steps Steps) {
 	// The relay offers to discard rows only if the topic itself is the cause, and a restart would lose no rows.
 	if p.Steps.Has(GiveUp) {
-		steps = append(steps, Do("if the names are wrong, for example because they contain ids, give all these rows an "+
-			"existing topic in the rules, and reload").Restarting())
+		steps = append(steps, rerouteAll)
 		if p.Reason == "missing" {
 			steps = append(steps,
 				Do("if the names are correct, set kafka.create_topics.enabled to true, and restart").Restarting())

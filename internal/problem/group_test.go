@@ -120,3 +120,25 @@ func TestMergingLeavesTheCallersEffectsAlone(t *testing.T) {
 		t.Errorf("the entry has the effects %q, and the caller %q", list[0].Effects, effects)
 	}
 }
+
+func TestManyDeniedTopicsGetAStepForAllOfThem(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		topics                      int
+		skippable, reroutes, labels bool
+	}{{1, true, false, false}, {5, true, false, true}, {6, true, true, true}, {6, false, false, false}} {
+		found := stalls(c.topics, "denied")
+		for i := range found {
+			found[i].Steps[0].Broad, found[i].Countable = true, true
+			if !c.skippable {
+				found[i].Steps = found[i].Steps[:1]
+			}
+		}
+		list := List("r", found)
+		steps := list[0].WithFix(func(command string) string { return command }).Steps
+		isLabelled := strings.Contains(steps.Line(), "for topic denied0 alone: if the rows name a wrong topic")
+		if len(list) != 1 || !steps[0].Broad || slices.Contains(steps, rerouteAll) != c.reroutes || isLabelled != c.labels {
+			t.Errorf("%+v: %d problems, and the steps are %q", c, len(list), steps.Line())
+		}
+	}
+}

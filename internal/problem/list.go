@@ -101,6 +101,10 @@ func List(relay string, found []Problem) []Problem {
 
 	for at, topics := range otherTopics {
 		list[at].What += "; the same applies to " + formatTopics(topics)
+		// As in groupSteps, the offer to discard rows shows that a restart is safe. The Broad step stays first.
+		if steps := list[at].Steps; len(topics) >= maxUngrouped && steps.Has(GiveUp) {
+			list[at].Steps = slices.Insert(slices.Clone(steps), 1, rerouteAll)
+		}
 	}
 
 	// addEffect has cleared Latent on the entries that have real consequences, so this drops only the others.

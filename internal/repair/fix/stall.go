@@ -89,6 +89,9 @@ func (pr *problemRun) resolveStalledTopic(ctx context.Context) error {
 	}
 
 	// Plan.
+	if note := otherStallsNote(pr.status, pr.problem.Topic); note != "" {
+		pr.Operator.Say(note)
+	}
 	count, err := pr.planStall(ctx)
 	if err != nil {
 		return err
@@ -141,6 +144,16 @@ func (pr *problemRun) resolveStalledTopic(ctx context.Context) error {
 	// published rows from all other lists by id, and then reports a continuing stall, a grown list or the risk.
 	pr.closeListsOfCorrected(ctx)
 	return cmp.Or(err, pr.reportStallRemainder(ctx, before, risk))
+}
+
+// otherStallsNote warns that the work on one topic leaves the other topics stalled, or returns "" if there are none.
+// The operator may have taken the problem's id from a summary of all those topics.
+func otherStallsNote(st *status.Status, topic string) string {
+	if st.Stall == nil || len(st.Stall.Topics) < 2 {
+		return ""
+	}
+	return "This run works only on topic " + topic + ". " + quote.Counted(len(st.Stall.Topics)-1,
+		"other topic stays", "other topics stay") + ` stalled, and "outbox-relay status" has the steps for the rest.`
 }
 
 // giveUpPolledStall implements --give-up for a stall in poll mode. The skip makes the relay read the waiting rows from
