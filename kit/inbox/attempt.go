@@ -18,6 +18,7 @@ import (
 
 const (
 	reportTimeout  = 5 * time.Second
+	deleteTimeout  = 5 * time.Second  // for the dead letters that one message has made obsolete
 	reportInterval = 10 * time.Second // between the reports on a message that is retried in place
 )
 
@@ -151,8 +152,15 @@ func (c *Consumer) findObsolete(ctx context.Context, tx *sql.Tx, subjects []stri
 	return ids, err
 }
 
-// deleteObsolete only logs an error, because Redrive resolves such dead letters too.
+// deleteObsolete only logs an error, because Redrive resolves such dead letters too. A shutdown or a rebalance does not
+// interrupt it: m is already committed, so its next delivery would be a duplicate, which deletes nothing.
 func (c *Consumer) deleteObsolete(ctx context.Context, m *Message, ids []int64) {
+	if len(ids) == 0 {
+		return
+	}
+
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), deleteTimeout)
+	defer cancel()
 	for _, id := range ids {
 		if _, err := txn.Exec(ctx, c.config.DB, "DELETE FROM inbox_dead_letters WHERE id = ?", id); err != nil {
 			c.logFor(m).Warn("cannot delete an obsolete dead letter", "error", err)
