@@ -26,12 +26,14 @@ const (
 	wantSteady = 1.0 / 2 // CPU with a linger, against Debezium's defaults
 	wantLinger = 20.0    // ms, p99 with that linger
 
+	wantP99InProduction = 1.25 // against publishing only
+
 	wantTLSLinger = 1.5 // p50 with a linger, against the same without TLS
 )
 
 // Targets of the production configuration at a distance: its latency as a part of Debezium's.
 const (
-	nearbyZone, wantP50InZone, wantP99InZone = 2 * time.Millisecond, 1 / 1.5, 1 / 1.25
+	nearbyZone, wantP50InZone, wantP99InZone = 2 * time.Millisecond, 1 / 1.5, 1 / 1.3
 
 	// In a nearby region, each program runs on its better side of the link.
 	nearbyRegion, wantP50InRegion, wantP99InRegion = 10 * time.Millisecond, 1 / 1.25, 1 / 1.1
@@ -292,6 +294,7 @@ func (f *latencyFlags) judgeOnOneMachine(t *table) {
 		t.judge(figureP50+", "+ours, t.ratioOf(ours, figureP50, debeziumLatency, wantP50, true))
 		t.judge(figureP99+", "+ours, t.ratioOf(ours, figureP99, debeziumLatency, wantP99, true))
 	}
+	t.judge(figureP99+", production against tls", t.ratioOf("production", figureP99, "tls", wantP99InProduction, true))
 	t.judge(figureP50+", tls-linger", t.ratioOf("tls-linger", figureP50, "relay-linger", wantTLSLinger, true))
 	if f.rate == 500 && slices.Contains(t.Contestants, "relay-linger") {
 		l := &table{Contestants: []string{"relay-linger"}, Figures: t.Figures}
