@@ -113,7 +113,7 @@ func (s *scanner) skip(b []byte, i, levels int) int {
 	}
 }
 
-// close completes the token of a container, and returns that of the container around it.
+// close completes the token of a container, and returns the index of the enclosing container's token.
 func (s *scanner) close(open int32, to int) (outer int32) {
 	if s.indexes {
 		t := &s.tokens[open]
