@@ -71,5 +71,5 @@ jobs:
           mapfile -t files < <(awk '{ print $2 }' checksums.txt)
           [[ $GITHUB_REF_NAME == *-* ]] && prerelease=true || prerelease=false
           gh release create "$GITHUB_REF_NAME" --verify-tag --prerelease="$prerelease" --title "$GITHUB_REF_NAME" \
-            --notes "Built with $(go env GOVERSION). Read docs/run/upgrade.md before you upgrade." \
+            --notes "Built with $(go env GOVERSION). Read the upgrade steps in CHANGELOG.md first." \
             "${files[@]}" checksums.txt checksums.txt.sigstore.json
