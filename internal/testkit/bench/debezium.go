@@ -59,6 +59,7 @@ func (s *servers) startConnect(ctx context.Context, name, dir, topic string, t t
 		"bootstrap.servers=" + brokers, "key.converter=org.apache.kafka.connect.storage.StringConverter", "value.converter=org.apache.kafka.connect.storage.StringConverter",
 		"offset.storage.file.filename=" + filepath.Join(dir, "offsets"), "offset.flush.interval.ms=10000",
 		"listeners=" + s.connect,
+		"plugin.discovery=service_load", // the default also scans every class, which takes time and heap
 	}
 	host, mysqlPort, _ := strings.Cut(s.MySQL, ":")
 	connector := slices.Concat([]string{

@@ -41,15 +41,15 @@ var tunings = map[string]tuning{
 		java:     parallelGC,
 	},
 
-	// Short queues, and the collector and the compiler that take least. A heap of 96 MB runs out.
+	// Short queues, and the collector and the compiler that take least. A heap of 64 MB has the same peak.
 	debeziumSmall: {
 		settings: []string{
 			"max.batch.size=512", "max.queue.size=1024", "poll.interval.ms=1",
 			"producer.override.batch.size=262144", "producer.override.buffer.memory=4194304",
 		},
 		java: []string{
-			"-Xms32m", "-Xmx128m", "-XX:-UseG1GC", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1",
-			"-XX:+ExitOnOutOfMemoryError",
+			"-Xms32m", "-Xmx96m", "-XX:-UseG1GC", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1",
+			"-XX:+UseCompactObjectHeaders", "-XX:+ExitOnOutOfMemoryError",
 		},
 	},
 }
