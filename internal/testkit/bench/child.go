@@ -203,7 +203,11 @@ func (c *child) watchPeak(stop <-chan struct{}) {
 }
 
 // hostCPU is the processor time spent so far: by the whole host, by this process and the servers, and by the servers alone.
-type hostCPU struct{ total, ours, servers time.Duration }
+type hostCPU struct {
+	total, ours, servers time.Duration
+
+	stolen time.Duration // the part of total that the hypervisor gave to other machines
+}
 
 // tick is the unit of /proc: USER_HZ is 100 on all architectures of Linux that Go knows.
 const tick = 10 * time.Millisecond
@@ -215,7 +219,7 @@ func readHostCPU(pids []int) (h hostCPU, err error) {
 	}
 	line, _, _ := strings.Cut(string(text), "\n")
 	for i, f := range strings.Fields(line)[1:] {
-		const idle, iowait, guest = 3, 4, 8
+		const idle, iowait, steal, guest = 3, 4, 7, 8
 		if i == idle || i == iowait || i >= guest {
 			continue
 		}
@@ -224,6 +228,9 @@ func readHostCPU(pids []int) (h hostCPU, err error) {
 			return h, fmt.Errorf("reading /proc/stat: %w", err)
 		}
 		h.total += time.Duration(n) * tick
+		if i == steal {
+			h.stolen = time.Duration(n) * tick
+		}
 	}
 	var self syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &self); err != nil {

@@ -59,6 +59,7 @@ const (
 	figureCore    = "% of a core"
 	figureWakeups = "wake-ups per message"
 	figureCalls   = "reads and writes per message"
+	figureSteal   = "% of a core stolen"
 )
 
 // latencyRun is what one contestant showed under one load.
@@ -68,6 +69,7 @@ type latencyRun struct {
 	Wakeups int64
 	Calls   int64 // reads and writes
 	Length  time.Duration
+	Steal   float64 // the part of a core that the hypervisor took
 }
 
 func (r latencyRun) p50() float64  { return quantile(r.Took, 0.5) }
@@ -315,6 +317,7 @@ func latencyFigures(t *table, runs map[string][]latencyRun) {
 	t.add(figureCore, 1, of(latencyRun.core))
 	t.add(figureWakeups, 2, of(latencyRun.wakeups))
 	t.add(figureCalls, 2, of(latencyRun.calls))
+	t.add(figureSteal, 2, of(func(r latencyRun) float64 { return 100 * r.Steal }))
 }
 
 func (f *latencyFlags) followers(ctx context.Context, s *servers) ([]follower, error) {
@@ -372,7 +375,7 @@ func (w follower) follow(ctx context.Context, s *servers, p phases) (r latencyRu
 	}
 	s.link.place(w.name)
 	l := newSteadyLoad(s, prefix)
-	measure := func() {}
+	usage := func() (u latencyRun) { return u } // of the follower so far
 	output := func() string { return "" }
 	if w.start == nil {
 		l.direct, err = s.newDirectWriter()
@@ -391,9 +394,7 @@ func (w follower) follow(ctx context.Context, s *servers, p phases) (r latencyRu
 		}()
 		c.noPeak.Store(true)
 		l.follower, output = c, c.output.String
-		measure = func() { // first the one, then the other
-			r.CPU, r.Wakeups, r.Calls = c.used()-r.CPU, c.wakeups()-r.Wakeups, c.calls()-r.Calls
-		}
+		usage = func() latencyRun { return latencyRun{CPU: c.used(), Wakeups: c.wakeups(), Calls: c.calls()} }
 	}
 	consumed := make(chan error, 1)
 	consuming, end := context.WithCancel(ctx)
@@ -402,10 +403,16 @@ func (w follower) follow(ctx context.Context, s *servers, p phases) (r latencyRu
 		o := relaytest.ConsumeOptions{Brokers: s.Brokers, Topics: []string{topic}, ReadCommitted: w.committed, Follow: true}
 		consumed <- relaytest.Consume(consuming, o, l.receive)
 	}()
-	begun := time.Now()
-	timed := func() {
-		measure()
-		r.Length, begun = time.Since(begun), time.Now()
+	timed := func(work func() error) (err error) {
+		r.Steal, err = untilUndisturbed(hostSteal, func() (time.Duration, error) {
+			before, begun := usage(), time.Now()
+			err := work()
+			after := usage()
+			r.CPU, r.Wakeups, r.Calls = after.CPU-before.CPU, after.Wakeups-before.Wakeups, after.Calls-before.Calls
+			r.Length = time.Since(begun)
+			return r.Length, err
+		})
+		return err
 	}
 	run := l.runWithJob
 	if w.cleansUp {
@@ -416,11 +423,9 @@ func (w follower) follow(ctx context.Context, s *servers, p phases) (r latencyRu
 	}
 	if w.idle > 0 {
 		time.Sleep(idleAfter)
-		r = latencyRun{}
-		begun = time.Now()
-		measure()
-		time.Sleep(w.idle)
-		timed()
+		if err := timed(func() error { time.Sleep(w.idle); return nil }); err != nil {
+			return r, err
+		}
 	}
 	end()
 	if err := <-consumed; err != nil && !errors.Is(err, context.Canceled) {

@@ -63,10 +63,10 @@ type phases struct {
 	partitions int // of the topic; 0 means defaultPartitions
 }
 
-// run inserts until a relay is there, then at the rate, and waits until all that counts was received. measure is called at the beginning and at the
-// end of what counts.
-func (l *steadyLoad) run(ctx context.Context, p phases, measure func()) error {
-	ctx, cancel := context.WithTimeout(ctx, p.warm+p.length+5*time.Minute)
+// run inserts until a relay is there, then at the rate, and waits until all that counts was received. It passes the part
+// that counts to measure, which may call that part several times. Only the rows of the last call count.
+func (l *steadyLoad) run(ctx context.Context, p phases, measure measurer) error {
+	ctx, cancel := context.WithTimeout(ctx, p.warm+stealAttempts*p.length+5*time.Minute)
 	defer cancel()
 	in, err := l.inserter(ctx)
 	if err != nil {
@@ -88,11 +88,21 @@ func (l *steadyLoad) run(ctx context.Context, p phases, measure func()) error {
 	if err := l.s.untilCompiled(l.follower, func() error { return in.pace(ctx, p.rate, p.warm, false) }); err != nil {
 		return err
 	}
-	measure()
+	return measure(func() error { return l.count(ctx, in, p) })
+}
+
+// measurer calls counted, which runs the part of a load that counts.
+type measurer func(counted func() error) error
+
+// count replaces the rows that count with new ones, and waits until each of them was received once.
+func (l *steadyLoad) count(ctx context.Context, in *inserter, p phases) error {
+	l.mu.Lock()
+	clear(l.committed)
+	l.mu.Unlock()
+
 	if err := in.pace(ctx, p.rate, p.length, true); err != nil {
 		return err
 	}
-	measure()
 	if !sandbox.Within(time.Minute, func() bool { return l.missing() <= 0 }) {
 		return fmt.Errorf("%d rows were not received", l.missing())
 	}
@@ -105,7 +115,7 @@ func (l *steadyLoad) run(ctx context.Context, p phases, measure func()) error {
 }
 
 // runWithJob is run beside a job that deletes the rows.
-func (l *steadyLoad) runWithJob(ctx context.Context, p phases, measure func()) error {
+func (l *steadyLoad) runWithJob(ctx context.Context, p phases, measure measurer) error {
 	group, ctx := errgroup.WithContext(ctx)
 	ended := make(chan struct{})
 	group.Go(func() error {
