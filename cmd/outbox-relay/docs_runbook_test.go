@@ -44,10 +44,7 @@ var runbookSamples = []runbookSample{
 	{code: problem.MySQLUnavailable, cause: func(s *sampleSite) { s.restartWithout("source.address", "db1:3306") }},
 	{code: problem.KafkaUnavailable, cause: func(s *sampleSite) { s.restartWithout("kafka.brokers", "k1:9092") }},
 	{code: problem.TopicStalled, topic: "outbox.event.oder", sql: []string{insertSample}, final: "give up"},
-	{
-		code: problem.PossibleLoss, set: []string{"audit.enabled=true", "audit.delay=1s"},
-		cause: (*sampleSite).hideRowFromBinlog,
-	},
+	{code: problem.PossibleLoss, set: []string{"audit.delay=1s"}, cause: (*sampleSite).hideRowFromBinlog},
 	{
 		code: problem.DeadLetters, set: []string{"poison.policy=dead_letter"}, sql: []string{insertBadSample},
 		final: "invalid_headers",
@@ -114,7 +111,7 @@ func startSampleSite(t *testing.T, m *sandbox.MySQL, k *sandbox.Kafka, sample ru
 source: {address: %q, user: root, start: snapshot, heartbeat: 1s}
 kafka: {brokers: [%q]}
 poison: {topic: %s}
-tables: [{table: shop.outbox_events, topic: %s, headers: [{name: "*", value: "{headers}"}]}]
+tables: [{table: shop.outbox_events, topic: %s}]
 `, m.Addr(), k.Addrs()[0], deadLetters, cmp.Or(sample.topic, topic)))}
 	s.aliases = []string{
 		m.Addr(), "db1:3306", k.Addrs()[0], "k1:9092", deadLetters, "outbox.dead-letter", topic, "outbox.event.order",

@@ -205,7 +205,7 @@ var traitsTable = []Traits{
 	},
 	{
 		Code: RowsSkipped, Missing: RowsMissing, KeepsRowsPending: true, Fixable: true,
-		riskText:       "These rows are missing from Kafka. They can be published as long as they are still in their table.",
+		riskText:       "These rows are missing from Kafka. They can be published while their table or the binlog has them.",
 		DefaultStep:    Do("correct the rows, their rule or their topic"),
 		fixText:        "correct the rows, their rule or their topic, and then run",
 		kindsDoneByFix: []Kind{Find, Publish},
