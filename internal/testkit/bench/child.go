@@ -202,7 +202,8 @@ func (c *child) watchPeak(stop <-chan struct{}) {
 	}
 }
 
-// hostCPU is the processor time spent so far: by the whole host, by this process and the servers, and by the servers alone.
+// hostCPU is the processor time spent so far: by the whole host, by this process and the servers, and by the servers
+// alone.
 type hostCPU struct {
 	total, ours, servers time.Duration
 

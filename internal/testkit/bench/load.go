@@ -63,8 +63,8 @@ type phases struct {
 	partitions int // of the topic; 0 means defaultPartitions
 }
 
-// run inserts until a relay is there, then at the rate, and waits until all that counts was received. It passes the part
-// that counts to measure, which may call that part several times. Only the rows of the last call count.
+// run inserts until a relay is there, then at the rate, and waits until all that counts was received. It passes the
+// part that counts to measure, which may call that part several times. Only the rows of the last call count.
 func (l *steadyLoad) run(ctx context.Context, p phases, measure measurer) error {
 	ctx, cancel := context.WithTimeout(ctx, p.warm+stealAttempts*p.length+5*time.Minute)
 	defer cancel()

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// A hypervisor can give a virtual machine's cores to another machine for minutes on end. Even the direct writer then has
-// ten times its usual p99, so the figures say nothing about the contestants. Linux counts that time as "steal". A
+// A hypervisor can give a virtual machine's cores to another machine for minutes on end. Even the direct writer then
+// has ten times its usual p99, so the figures say nothing about the contestants. Linux counts that time as "steal". A
 // measurement is repeated because of that count alone, and never because of its result.
 const (
 	// maxSteal is the part of a core that the hypervisor may take during a measurement. A part of 1% could decide a p99.
