@@ -43,7 +43,7 @@ func TestThePartitionersOfRealProducersAreNamed(t *testing.T) {
 	producers := map[string]func(*watchSite){
 		"murmur2": func(s *watchSite) {
 			pipe(s, exec.CommandContext(s.t.Context(), sandbox.KafkaTool(s.t, "kafka-console-producer"),
-				"--bootstrap-server", s.k.Addrs()[0], "--topic", s.topic, "--property", "parse.key=true"))
+				"--bootstrap-server", s.k.Addrs()[0], "--topic", s.topic, "--reader-property", "parse.key=true"))
 		},
 		"crc32": func(s *watchSite) {
 			pipe(s, sandbox.ConfluentPython(s.t, "-c", librdkafkaProducer, s.k.Addrs()[0], s.topic))

@@ -18,7 +18,7 @@ services:
       retries: 100
 
   kafka:
-    image: apache/kafka:4.0.0
+    image: apache/kafka:4.4.0
     ports: ["127.0.0.1:${DEV_KAFKA_PORT:-13092}:13092"]
     environment:
       KAFKA_NODE_ID: 1

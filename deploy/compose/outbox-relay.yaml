@@ -9,5 +9,5 @@ tables:
     after_publish: {action: mark, retention: 10m}
 kafka:
   brokers: [kafka:9092]
-  create_topics: {enabled: true, partitions: 3, replication_factor: 1}
-poison: {policy: dead_letter, topic: outbox.dead-letter}
+  create_topics: {enabled: true, partitions: 3}
+poison: {policy: dead_letter}

@@ -12,7 +12,6 @@ config:
     start: snapshot
   tables:
     - table: shop.outbox_events
-      preset: outbox
       after_publish: {action: delete, retention: 24h}   # deletes published rows after a day
   kafka:
     brokers: [k1:9094]

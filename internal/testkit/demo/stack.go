@@ -21,8 +21,8 @@ tables:
   - table: shop.outbox_events
 kafka:
   brokers: [%q]
-  create_topics: {enabled: true, partitions: 3, replication_factor: 1}
-poison: {policy: dead_letter, topic: outbox.dead-letter}
+  create_topics: {enabled: true, partitions: 3}
+poison: {policy: dead_letter}
 checkpoint: {path: %q}
 http: {address: %q}
 `
