@@ -174,7 +174,7 @@ func (r *deadLetterRound) confirmAndPublish(ctx context.Context) error {
 	if n := r.lastResult.Published + r.lastResult.Repaired; n > 0 {
 		parts = append(parts, "publish "+quote.Count(n, "dead letter")+
 			" in order (newer rows that were not parked have been published ahead of them)",
-			"if a dead letter is incomplete or Kafka rejects it, publish the row from its table instead")
+			"if a dead letter is incomplete or Kafka rejects it, publish the row from its table or the binlog instead")
 	}
 
 	// Do not ask again if the operator has already confirmed a plan and nothing more will be sent. Nothing is sent if
