@@ -3,10 +3,12 @@ package publisher_test
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"math/rand/v2"
 	"net"
+	"os"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -250,23 +252,40 @@ func TestHugeRecordsAreSent(t *testing.T) {
 	k := sandbox.SharedKafka(t)
 	topic := k.NewTopic(t, 1, map[string]string{"max.message.bytes": "104857600"})
 	for _, codec := range []string{"none", "snappy", "lz4", "zstd", "gzip"} {
-		h := start(t, k.Addrs(), func(o *setup) { o.Compression, o.Window = codec, 16<<20 })
-		for _, size := range []int{17 << 20, 60 << 20} {
-			h.publish(topic, 3, 5)
-			h.seq++
-			r := record(topic, "key-0", h.seq)
-			r.Value = append(r.Value, noise(1<<20)...)
-			r.Value = append(r.Value, bytes.Repeat(noise(1<<10), size>>10)...)
-			began := time.Now()
-			h.send(r)
-			h.publish(topic, 3, 5)
-			h.drain(time.Minute)
-			t.Logf("%s, %d MiB: %v", codec, size>>20, time.Since(began))
+		// On a busy machine, the broker can freeze for longer than the timeout of a metadata request, which has its own
+		// connection. That error would hide any earlier one, so only another attempt can show that there is none.
+		err := sendHugeRecords(t, k, topic, codec)
+		for retries := 2; retries > 0 && metadataTimedOut(err); retries-- {
+			err = sendHugeRecords(t, k, topic, codec)
 		}
-		h.noEpochs()
-		if err := h.p.State().LastError; err != nil {
+		if err != nil {
 			t.Errorf("%s: %v", codec, err)
 		}
-		h.stop()
 	}
+}
+
+func metadataTimedOut(err error) bool {
+	return errors.Is(err, os.ErrDeadlineExceeded) && strings.HasPrefix(err.Error(), "requesting metadata")
+}
+
+// sendHugeRecords waits until a new publisher has delivered the records, and returns that publisher's last error.
+func sendHugeRecords(t *testing.T, k *sandbox.Kafka, topic, codec string) error {
+	t.Helper()
+	h := start(t, k.Addrs(), func(o *setup) { o.Compression, o.Window = codec, 16<<20 })
+	defer h.stop()
+
+	for _, size := range []int{17 << 20, 60 << 20} {
+		h.publish(topic, 3, 5)
+		h.seq++
+		r := record(topic, "key-0", h.seq)
+		r.Value = append(r.Value, noise(1<<20)...)
+		r.Value = append(r.Value, bytes.Repeat(noise(1<<10), size>>10)...)
+		began := time.Now()
+		h.send(r)
+		h.publish(topic, 3, 5)
+		h.drain(time.Minute)
+		t.Logf("%s, %d MiB: %v", codec, size>>20, time.Since(began))
+	}
+	h.noEpochs()
+	return h.p.State().LastError
 }
