@@ -157,6 +157,8 @@ func outboxBomb(s *site) {
 		"INSERT INTO o(aggregate_id, payload) VALUES ('behind', '2')", "COMMIT")
 	id := s.executed()
 	p := d.start()
+	// Polling the status during a slow start would leave megabytes of garbage, which would count as the row's memory.
+	p.await("the halt in the log", func() bool { return strings.Contains(d.log.String(), "msg=halted") })
 	p.await("the halt", func() bool { return strings.Contains(p.get("/status"), `"halt_reason": "poison"`) })
 	if said := p.get("/readyz"); !strings.Contains(said, "row 2 of "+s.db+".o") {
 		s.Errorf("/readyz says %q", said)

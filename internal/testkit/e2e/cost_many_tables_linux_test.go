@@ -59,12 +59,15 @@ func TestFootprintOfManyTables(t *testing.T) {
 }
 
 // connectionsOfStart returns how many connections the relay has opened, without the one that measures the binlog
-// headroom. A timer opens that one, before or after the relay has caught up, so the count waits for it.
+// headroom. A timer opens that one, before or after the relay has caught up, so the count waits for it. If that takes
+// long, other timers open connections too, and the count from before the wait is the more exact one.
 func connectionsOfStart(s markSite) int {
 	s.t.Helper()
+	const total = "SELECT TOTAL_CONNECTIONS FROM performance_schema.users WHERE USER = DATABASE()"
+	beforeWait := s.number(total)
 	sandbox.Eventually(s.t, "the first measurement of the binlog headroom", func() bool {
 		return s.number(`SELECT COUNT_STAR FROM performance_schema.events_statements_summary_by_user_by_event_name
 			WHERE USER = DATABASE() AND EVENT_NAME = 'statement/sql/show_binlogs'`) > 0
 	})
-	return s.number("SELECT TOTAL_CONNECTIONS FROM performance_schema.users WHERE USER = DATABASE()") - 1
+	return min(beforeWait, s.number(total)-1)
 }
