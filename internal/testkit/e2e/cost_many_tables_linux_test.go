@@ -59,15 +59,19 @@ func TestFootprintOfManyTables(t *testing.T) {
 }
 
 // connectionsOfStart returns how many connections the relay has opened, without the one that measures the binlog
-// headroom. A timer opens that one, before or after the relay has caught up, so the count waits for it. If that takes
-// long, other timers open connections too, and the count from before the wait is the more exact one.
+// headroom. A timer opens that connection, before or after the relay has caught up, so the count waits for it.
 func connectionsOfStart(s markSite) int {
 	s.t.Helper()
 	const total = "SELECT TOTAL_CONNECTIONS FROM performance_schema.users WHERE USER = DATABASE()"
-	beforeWait := s.number(total)
+	beforeWait, began := s.number(total), time.Now()
 	sandbox.Eventually(s.t, "the first measurement of the binlog headroom", func() bool {
 		return s.number(`SELECT COUNT_STAR FROM performance_schema.events_statements_summary_by_user_by_event_name
 			WHERE USER = DATABASE() AND EVENT_NAME = 'statement/sql/show_binlogs'`) > 0
 	})
-	return min(beforeWait, s.number(total)-1)
+
+	// During a long wait, other timers open connections that do not belong to the start.
+	if time.Since(began) > 20*time.Second {
+		return beforeWait
+	}
+	return s.number(total) - 1
 }
