@@ -163,12 +163,14 @@ const holderVariable = "CHECKPOINT_HELD_BY_TEST"
 
 func TestMain(m *testing.M) {
 	if path := os.Getenv(holderVariable); path != "" {
-		if _, err := filestore.Open(filestore.Options{Path: path, Name: storetest.Name}); err != nil {
+		store, err := filestore.Open(filestore.Options{Path: path, Name: storetest.Name})
+		if err != nil {
 			fmt.Println(err)
 			os.Exit(1)
 		}
 		fmt.Println("held")
 		_, _ = io.Copy(io.Discard, os.Stdin)
+		_ = store.Close() // if nothing used the store here, the garbage collector could close its lock file earlier
 		os.Exit(0)
 	}
 	os.Exit(m.Run())
