@@ -228,6 +228,10 @@ func (k *cluster) matchingTopics(ctx context.Context, label string, fresh []stri
 		k.unasked(label, "cannot be checked: %v", errors.Join(err, ctx.Err()))
 		return
 	}
+
+	// A topic that was deleted after the listing is no different from one that was deleted before it.
+	in.Topics = slices.DeleteFunc(in.Topics, func(t publisher.TopicInspection) bool { return !t.Exists && t.Err == nil })
+
 	var items []Item
 	anyUsable := false
 	for i := range in.Topics {
