@@ -28,8 +28,9 @@ var (
 // Routes, metrics, JSON and exit codes are compared.
 func TestRunningRelay(t *testing.T) {
 	t.Parallel()
+	server := mysqlForEveryRelease(t)
 	wantKept(t, releases, 200, func(b *build, facts surface) {
-		s := newSite(t)
+		s := newSiteOn(t, server)
 		s.insert(`('existing', 'Placed', '{}')`)
 		address, stop := s.start(b)
 		status := func() string { _, body := request(t, "GET", address, "/status"); return body }
@@ -140,7 +141,7 @@ func TestMarkingPollingAndVerify(t *testing.T) {
 
 func TestRecordBytes(t *testing.T) {
 	t.Parallel()
-	s := newSite(t)
+	s := newSiteOn(t, mysqlForEveryRelease(t))
 	catchUp := func(b *build) {
 		run(t, s.dir, b.binary, "run", "--until-caught-up", "--set", "checkpoint.path="+b.name)
 	}

@@ -24,6 +24,13 @@ func newSite(t *testing.T, moreColumns ...string) *site {
 	return newSiteOn(t, sandbox.SharedMySQL(t), moreColumns...)
 }
 
+// mysqlForEveryRelease starts a server for a parallel test in which release ad8ce14 reads rows. That release can halt
+// on the shared server, because it mistakes an ALTER of another database's outbox table for a change of its own table.
+func mysqlForEveryRelease(t *testing.T) *sandbox.MySQL {
+	t.Helper()
+	return sandbox.RunMySQL(t, sandbox.MySQLOptions{})
+}
+
 func newSiteOn(t *testing.T, m *sandbox.MySQL, moreColumns ...string) *site {
 	t.Helper()
 	k := sandbox.SharedKafka(t)
