@@ -229,7 +229,8 @@ func (k *cluster) matchingTopics(ctx context.Context, label string, fresh []stri
 		return
 	}
 
-	// A topic that was deleted after the listing is no different from one that was deleted before it.
+	// Another application may have deleted its topic since the listing. Such a topic must not be reported as missing,
+	// because matching the template does not mean that any row needs the topic.
 	in.Topics = slices.DeleteFunc(in.Topics, func(t publisher.TopicInspection) bool { return !t.Exists && t.Err == nil })
 
 	var items []Item
