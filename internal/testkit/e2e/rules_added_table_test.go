@@ -148,18 +148,48 @@ func TestARuleMovesToANewSourceDuringItsSnapshot(t *testing.T) {
 	}
 }
 
-//tier:slow
-func TestARuleThatMovesAfterItsSnapshotReportsDuplicates(t *testing.T) {
-	t.Parallel()
-	s := newGrowingSite(t, 1000)
+// newSiteAfterASnapshot returns a stopped site whose source has published a snapshot of some rows of orders_outbox, and
+// then one more row from the binlog.
+func newSiteAfterASnapshot(t *testing.T, rows int) *growingSite {
+	t.Helper()
+	s := newGrowingSite(t, rows)
 	s.addRule("snapshot")
 	stop(t, s.relay)
 	s.publish()
+
 	s.exec(agedInsert(1, agedPayload))
 	written := time.Now()
 	waitStatus(t, s.relay, "the new row is audited", func(st status.Status) bool {
 		return st.Audit != nil && st.Audit.Through.After(written)
 	})
+	stop(t, s.relay)
+	return s
+}
+
+//tier:slow
+func TestARuleThatMovesAfterItsSnapshotHasNoDuplicates(t *testing.T) {
+	t.Parallel()
+	const rows = 1000
+	s := newSiteAfterASnapshot(t, rows)
+
+	s.configure("", s.entries())
+	r := start(t, s.Site, s.options)
+	s.exec(agedInsert(1, agedPayload))
+	s.waitAuditedWithoutProblems(r, time.Now())
+
+	if n := len(committedMessages(t, s.topic)); n != rows+2 {
+		t.Errorf("Kafka has %d records of %d rows", n, rows+2)
+	}
+}
+
+// The first source runs without the rule before the other source gets it, so the other source takes its own snapshot.
+//
+//tier:slow
+func TestARuleThatMovesInTwoStepsReportsDuplicates(t *testing.T) {
+	t.Parallel()
+	s := newSiteAfterASnapshot(t, 1000)
+	s.configure(s.alone(), "tables: [{"+s.present+"}]")
+	s.publish()
 	stop(t, s.relay)
 
 	s.configure("", s.entries())
