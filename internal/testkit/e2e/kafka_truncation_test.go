@@ -55,10 +55,10 @@ func (s *auditSite) createFragileTopics() {
 }
 
 // One election takes the last two records of a busy and a quiet topic from each site, after the audit has read them.
+// The test is not parallel, because its three brokers and nine auditing relays would starve the test beside it.
 //
 //tier:slow
 func TestAnUncleanElectionAfterTheAuditTakesOneFix(t *testing.T) {
-	t.Parallel()
 	k := sandbox.RunKafka(t, sandbox.KafkaOptions{Brokers: 3, JVMFlags: e2e.ChaosKafka.JVMFlags})
 	purging := sandbox.RunMySQL(t, sandbox.MySQLOptions{})
 	restart := func(s *auditSite) {
@@ -164,6 +164,7 @@ func TestAnUncleanElectionAfterTheAuditTakesOneFix(t *testing.T) {
 			restart(s)
 			s.await(keptKeys, "")
 			noProblem(t, s.relay)
+			stop(t, s.relay) // otherwise the relay would keep auditing until the last case ends
 
 			want := map[string]int{"a1": 1, "a2": 1, "a3": 1, "a4": 1, "q1": 1, "q2": 1, "q3": 1, "q4": 1}
 			if got, _ := deliveries(t, s.Site); !maps.Equal(got, want) {
