@@ -318,7 +318,7 @@ $(STRESS): need-servers
 ##@ Releases
 
 .PHONY: pre-release
-pre-release: need-servers ## Run the slow tests and the other checks that .ci/run leaves out; it takes about 110 minutes on two cores
+pre-release: need-servers ## Run the slow tests and the other checks that .ci/run leaves out; this takes hours
 	@.ci/release
 
 # The manual page and the completions, laid out as under /usr/share.
