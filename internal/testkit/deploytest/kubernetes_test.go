@@ -308,7 +308,7 @@ func (o outbox) expectFixInPod(t *testing.T, running *exec.Cmd, address string) 
 	await("verified through")
 	must(t, o.servers[0].Exec(t.Context(), "SET sql_log_bin = 0",
 		fmt.Sprintf(`INSERT INTO %s VALUES (NULL, '%s', 'lost', 'Placed', '{}')`, o.table, o.name)))
-	await(`"possible_loss"`)
+	await(`"code": "possible_loss"`) // the code alone is also listed while the relay is checking for a loss
 	fix := exec.CommandContext(t.Context(), running.Path, "fix", "--yes")
 	fix.Dir, fix.Env = t.TempDir(), running.Env
 	contains(t, output(t, fix), "Published 1 row.", "is resolved")
