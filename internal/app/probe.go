@@ -147,7 +147,7 @@ func (p *prober) probeKafka(ctx context.Context, logsIn bool) error {
 // template may belong to another team, so the relay may rightly lack Write there.
 func (p *prober) probePermissions(ctx context.Context) error {
 	if len(p.topics) > 0 {
-		if err := publisher.Probe(ctx, setup.KafkaOptions(p.cfg), p.topics); err != nil {
+		if err := publisher.Probe(ctx, setup.KafkaOptions(p.cfg), p.watch, p.topics); err != nil {
 			return err
 		}
 	}

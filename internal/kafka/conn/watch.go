@@ -23,9 +23,9 @@ const (
 // The metadata from one broker does not show that, because a firewall can block the path to any other. Watch leaves the
 // remaining brokers alone, because a shared cluster may have dozens of them, and one limit for all their connections.
 //
-// Watch also notices a change of the brokers, or of some topics' leaders and visibility. It does not ask for authorized
-// operations, because Amazon MSK would log a denial for each one that the user lacks. A Watch is not safe for
-// concurrent use.
+// Watch also notices a change of the brokers, or of some topics' leaders and visibility. Poll does not ask for
+// authorized operations, because Amazon MSK would log a denial for each one that the user lacks. A Watch is not safe
+// for concurrent use.
 type Watch struct {
 	// The needed brokers are the leaders of the topics given to StartWatch, the leaders of the visible topics in
 	// OtherTopics, and the coordinator of TransactionalID. Both fields are optional, and are set before the first Poll.
@@ -96,6 +96,21 @@ func (w *Watch) Poll(ctx context.Context) (failed Failures, err error) {
 	}
 	return failed, nil
 }
+
+// Metadata sends req on one of the kept connections, which saves a login. The last Poll must have found no failure.
+func (w *Watch) Metadata(ctx context.Context, req *sarama.MetadataRequest) (*sarama.MetadataResponse, error) {
+	link := w.firstLink()
+	defer context.AfterFunc(ctx, link.Cut)()
+
+	meta, err := link.Broker.GetMetadata(req)
+	if err != nil {
+		return nil, w.o.Explain(link, link.Broker.Addr(), err)
+	}
+	return meta, nil
+}
+
+// firstLink returns the connection with the lowest address. There must be a connection.
+func (w *Watch) firstLink() *Link { return w.links[slices.Min(slices.Collect(maps.Keys(w.links)))] }
 
 // askConnected requests the metadata on all connections at once, and closes the connections that fail. It returns nil
 // if all of them do.
@@ -213,7 +228,7 @@ func (w *Watch) needed(ctx context.Context, meta *sarama.MetadataResponse) []str
 // lookUp returns the addresses of the leaders of OtherTopics, and of the coordinator. For OtherTopics, it requests the
 // metadata of all topics, which is slow on a large cluster. There must be a connection.
 func (w *Watch) lookUp(ctx context.Context) (addrs []string, _ error) {
-	link := w.links[slices.Min(slices.Collect(maps.Keys(w.links)))]
+	link := w.firstLink()
 	if w.OtherTopics != nil {
 		all, err := metadata(ctx, link, nil)
 		if err != nil {

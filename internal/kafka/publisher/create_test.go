@@ -21,7 +21,8 @@ func TestCreatesTopicsWithTheBrokersDefaults(t *testing.T) {
 	off := start(t, k.Addrs(), nil)
 	off.publish(unasked, 1, 1)
 	off.awaitStall(publisher.StallMissing)
-	if err := publisher.Probe(t.Context(), publisher.Options{Brokers: k.Addrs()}, []string{unasked}); err != nil {
+	o := publisher.Options{Brokers: k.Addrs()}
+	if err := publisher.Probe(t.Context(), o, polledWatch(t, o, unasked), []string{unasked}); err != nil {
 		t.Errorf("Probe: %v", err)
 	}
 	for _, create := range []publisher.CreateTopics{

@@ -6,18 +6,19 @@ import (
 	"slices"
 
 	"outbox-relay/internal/kafka/admin"
+	"outbox-relay/internal/kafka/conn"
 	"outbox-relay/internal/problem"
 )
 
-// Probe reports why the user of these options may not write to the topics, or nil. It logs in to one broker, and does
-// not test whether the topics' leaders can be reached. It changes nothing in the cluster and needs no callbacks. A
-// missing topic is not an error. It blocks for the network.
-func Probe(ctx context.Context, o Options, topics []string) error {
+// Probe reports why the user of these options may not write to the topics, or nil. It uses a connection of watch,
+// whose last Poll must have found no failure, and does not test whether the topics' leaders can be reached. It changes
+// nothing in the cluster and needs no callbacks. A missing topic is not an error. It blocks for the network.
+func Probe(ctx context.Context, o Options, watch *conn.Watch, topics []string) error {
 	s, err := o.clientSettings()
 	if err != nil {
 		return err
 	}
-	meta, err := s.metadata(ctx, s.inspectionRequest(topics))
+	meta, err := watch.Metadata(ctx, s.inspectionRequest(topics))
 	if err != nil {
 		return err
 	}

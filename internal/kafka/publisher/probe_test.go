@@ -2,20 +2,36 @@ package publisher_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"strings"
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"outbox-relay/internal/kafka/admin"
+	"outbox-relay/internal/kafka/conn"
 	"outbox-relay/internal/kafka/publisher"
 )
+
+// polledWatch returns a watch that has a connection for a topic.
+func polledWatch(t *testing.T, o publisher.Options, topic string) *conn.Watch {
+	t.Helper()
+	watch := conn.StartWatch(t.Context(), conn.Options{ClientID: "probe", Bootstrap: o.Brokers, Dialer: o.Dialer},
+		[]string{topic}, time.Minute)
+	t.Cleanup(func() { watch.Renew(t.Context()) }) // that closes the connections
+
+	if failed, err := watch.Poll(t.Context()); err != nil || len(failed) > 0 {
+		t.Fatalf("the poll returns %v, %v", failed, err)
+	}
+	return watch
+}
 
 func TestProbeFindsADeniedTopicAndOnlyReads(t *testing.T) {
 	t.Parallel()
@@ -47,12 +63,13 @@ func TestProbeFindsADeniedTopicAndOnlyReads(t *testing.T) {
 	commands := admin.Commands{Brokers: strings.Join(o.Brokers, ","), User: "ANONYMOUS"}
 	grant := "outbox-relay check --acls; or allow only topic denied with: " +
 		commands.Allow(admin.ACL{Resource: admin.Topic, Name: "denied", Operations: needed.Operations})
+	watch := polledWatch(t, o, "near")
 	for topic, want := range map[string]string{
 		"near": "<nil>", "far": "<nil>", // the probe does not dial the leader
 		"denied": "not writable by this user; print the commands for all missing ACLs, " +
 			"and then run them as a Kafka administrator: " + grant,
 	} {
-		if err := publisher.Probe(t.Context(), o, []string{topic}); !containsAll(fmt.Sprint(err), want) {
+		if err := publisher.Probe(t.Context(), o, watch, []string{topic}); !containsAll(fmt.Sprint(err), want) {
 			t.Errorf("%s: got %v, want %s", topic, err, want)
 		}
 	}
@@ -62,6 +79,8 @@ func TestProbeFindsADeniedTopicAndOnlyReads(t *testing.T) {
 func TestProbeAndInspectWithoutTopicsAskForNoTopics(t *testing.T) {
 	t.Parallel()
 	cluster, brokers := fake(t, kfake.SeedTopics(1, "unrelated"))
+	o := publisher.Options{Brokers: brokers}
+	watch := polledWatch(t, o, "unrelated")
 	cluster.ControlKey(kmsg.Metadata.Int16(), func(r kmsg.Request) (kmsg.Response, error, bool) {
 		if topics := r.(*kmsg.MetadataRequest).Topics; topics == nil || len(topics) > 0 {
 			t.Errorf("a metadata request asks for all topics (%t), or for %d topics", topics == nil, len(topics))
@@ -69,8 +88,7 @@ func TestProbeAndInspectWithoutTopicsAskForNoTopics(t *testing.T) {
 		return nil, nil, false
 	})
 
-	o := publisher.Options{Brokers: brokers}
-	if err := publisher.Probe(t.Context(), o, nil); err != nil {
+	if err := publisher.Probe(t.Context(), o, watch, nil); err != nil {
 		t.Error(err)
 	}
 	if in, err := publisher.Inspect(t.Context(), o, nil); err != nil || len(in.Brokers) != len(brokers) {
@@ -78,7 +96,7 @@ func TestProbeAndInspectWithoutTopicsAskForNoTopics(t *testing.T) {
 	}
 }
 
-func TestProbeAndInspectTopicsLogInToOneBroker(t *testing.T) {
+func TestInspectTopicsLogsInOnceAndProbeNever(t *testing.T) {
 	t.Parallel()
 	_, brokers := fake(t, kfake.SeedTopics(9, "orders"))
 	var dials atomic.Int32
@@ -93,9 +111,25 @@ func TestProbeAndInspectTopicsLogInToOneBroker(t *testing.T) {
 		t.Errorf("after %d dials, got %+v, %v", dials.Load(), in, err)
 	}
 
+	o.Brokers = brokers[:1] // a slow login would make the watch try the other addresses too
+	watch := polledWatch(t, o, "orders")
 	dials.Store(0)
-	o.Brokers = brokers[:1] // a slow login would make the probe try the other addresses too
-	if err := publisher.Probe(t.Context(), o, []string{"orders"}); err != nil || dials.Load() != 1 {
+	if err := publisher.Probe(t.Context(), o, watch, []string{"orders"}); err != nil || dials.Load() != 0 {
 		t.Errorf("after %d dials, the probe returns %v", dials.Load(), err)
+	}
+}
+
+// A standby reports every other error as a denied permission.
+func TestProbeReturnsAConnectionErrorIfTheBrokerHasGone(t *testing.T) {
+	t.Parallel()
+	cluster, brokers := fake(t, kfake.SeedTopics(1, "orders"))
+	o := publisher.Options{Brokers: brokers}
+	watch := polledWatch(t, o, "orders")
+
+	cluster.ControlKey(kmsg.Metadata.Int16(), func(kmsg.Request) (kmsg.Response, error, bool) {
+		return nil, net.ErrClosed, true
+	})
+	if err := publisher.Probe(t.Context(), o, watch, []string{"orders"}); !errors.As(err, new(*conn.Error)) {
+		t.Errorf("the probe returns %v", err)
 	}
 }
