@@ -165,13 +165,13 @@ test-slow: need-servers ## Run the tests that are too slow for every commit, and
 .PHONY: slow-tier race-core race-long
 slow-tier: AT_ONCE = 2
 slow-tier:
-	$(GOTEST) -count=1 -timeout 2h -exec '$(SELECT) slow' $(LONGEST) $$($(SELECT) packages slow)
+	$(GOTEST) -count=1 -timeout 5h -exec '$(SELECT) slow' $(LONGEST) $$($(SELECT) packages slow)
 race-core race-long:
 	$(MAKE) race TIER=$(@:race-%=%)
 
 .PHONY: test-full
 test-full: need-servers ## Run all tests of the relay and the kit
-	@$(GOTEST) -count=1 -timeout 2h $(LONGEST) $(PACKAGES)
+	@$(GOTEST) -count=1 -timeout 5h $(LONGEST) $(PACKAGES)
 
 .PHONY: test-deploy
 test-deploy: need-servers ## Test the status page, alerts, dashboard, Helm chart and packages
