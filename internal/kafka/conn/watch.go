@@ -100,9 +100,7 @@ func (w *Watch) Poll(ctx context.Context) (failed Failures, err error) {
 // Metadata sends req on one of the kept connections, which saves a login. The last Poll must have found no failure.
 func (w *Watch) Metadata(ctx context.Context, req *sarama.MetadataRequest) (*sarama.MetadataResponse, error) {
 	link := w.firstLink()
-	defer context.AfterFunc(ctx, link.Cut)()
-
-	meta, err := link.Broker.GetMetadata(req)
+	meta, err := sendMetadata(ctx, link, req)
 	if err != nil {
 		return nil, w.o.Explain(link, link.Broker.Addr(), err)
 	}
@@ -275,10 +273,15 @@ func addressesOf(meta *sarama.MetadataResponse) (addrs []string) {
 	return addrs
 }
 
-// metadata requests the metadata of topics, or of all topics if that is nil. The end of ctx cuts the link.
+// metadata requests the metadata of topics, or of all topics if that is nil.
 func metadata(ctx context.Context, link *Link, topics []string) (*sarama.MetadataResponse, error) {
+	return sendMetadata(ctx, link, sarama.NewMetadataRequest(sarama.V3_7_0_0, topics))
+}
+
+// sendMetadata returns ErrNoBrokers if the response to req lists no broker. The end of ctx cuts the link.
+func sendMetadata(ctx context.Context, link *Link, req *sarama.MetadataRequest) (*sarama.MetadataResponse, error) {
 	defer context.AfterFunc(ctx, link.Cut)()
-	meta, err := link.Broker.GetMetadata(sarama.NewMetadataRequest(sarama.V3_7_0_0, topics))
+	meta, err := link.Broker.GetMetadata(req)
 	if err == nil && len(meta.Brokers) == 0 {
 		return nil, ErrNoBrokers
 	}
