@@ -78,6 +78,14 @@ func (a *ddlScan) scan(login mysqlconn.Login, from *gtid.Set) error {
 		return err
 	}
 	defer s.Close()
+
+	// Compressed transactions need a zstd window of 2 MiB at MySQL's default level, and of up to 32 MiB at higher levels.
+	// The Reader does not use its window between transactions, so the scanner borrows it instead of allocating another.
+	if !r.current.open {
+		s.buf.inflate = r.buf.inflate
+		defer func() { r.buf.inflate, s.buf.inflate = s.buf.inflate, nil }()
+	}
+
 	for len(a.heirs) > 0 && !s.gtids.seen.ContainsSet(a.after) {
 		if tx, err := s.Next(ctx); err != nil || tx.CaughtUp {
 			return err

@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"encoding/binary"
 	"fmt"
+	"log/slog"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -239,6 +240,26 @@ func TestCompressedTransactions(t *testing.T) {
 	}
 	got[1] = "2 large"
 	equal(t, got, "1 small NULL", "2 large", "4 between NULL", "3 xa NULL")
+}
+
+// A lookup scans the later transactions, which must not disturb the compressed transaction that needs the columns.
+func TestALookupInsideACompressedTransaction(t *testing.T) {
+	t.Parallel()
+	log := new(logTap)
+	b := newBench(t, sandbox.SharedMySQL(t), func(o *binlog.Options) {
+		o.Tables[0].Name, o.Logger = "o%", slog.New(slog.NewTextHandler(log, nil))
+	})
+	const compress = "SET SESSION binlog_transaction_compression = ON"
+	b.exec(compress, "INSERT INTO o(aggregate_id) VALUES ('known')")
+	equal(t, b.rows(1), "1 known NULL")
+
+	// The binlog does not have this table's CREATE, so the reader first meets the table inside a transaction.
+	b.exec("SET sql_log_bin = 0", "CREATE TABLE o2 LIKE o", "SET sql_log_bin = 1", compress,
+		"INSERT INTO o2(aggregate_id) VALUES ('new')", "INSERT INTO o(aggregate_id) VALUES ('later')")
+	equal(t, b.rows(2), "1 new NULL", "2 later NULL")
+	if text := log.String(); strings.Contains(text, "source connection lost") {
+		t.Errorf("the reader did not read the transaction at the first attempt:\n%s", text)
+	}
 }
 
 //tier:long
