@@ -167,6 +167,10 @@ func waitingUntil(c *checkpoint.Checkpoint, now time.Time) time.Time {
 	if c.Stalled != nil {
 		micros = max(micros, c.Stalled.LatestMicros)
 	}
+	// A checkpoint inside a snapshot records no stall, so any row up to its time may have been read during one.
+	if c.Snapshot.Reading() {
+		micros = max(micros, c.Time.UnixMicro())
+	}
 	return time.UnixMicro(micros).UTC()
 }
 

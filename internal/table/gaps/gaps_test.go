@@ -110,6 +110,13 @@ func TestAccount(t *testing.T) {
 		"a rule is narrowed behind a halt": {
 			edit: behind, tables: "x.a x.b", narrowed: "x.a", want: "waiting[x.a] -1h0m0s..-12s after 9",
 		},
+		"a rule is narrowed during a snapshot": {
+			edit: func(c *stored) { c.Snapshot = checkpoint.NewSnapshot(list("x.b"), noon) }, tables: "x.a x.b", narrowed: "x.a",
+			want: "waiting[x.a] -11s..-10s after 9",
+		},
+		"a rule is narrowed after a snapshot": {
+			edit: func(c *stored) { c.Snapshot = &checkpoint.Snapshot{Ended: through(10)} }, tables: "x.a x.b", narrowed: "x.a",
+		},
 		"a rule is narrowed long after a crash": {
 			edit: func(c *stored) { behind(c); c.Time = ago(time.Hour) }, tables: "x.a x.b", narrowed: "x.a",
 			want: "waiting[x.a] -1h0m0s..-2m0s after 9",

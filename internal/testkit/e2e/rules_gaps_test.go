@@ -63,6 +63,15 @@ func (s gapSite) withRules(source string, rules ...string) string {
 	return s.configure(source, "tables: ["+strings.Join(rules, ", ")+"]")
 }
 
+// run starts a relay, and waits until its snapshot has read the tables. Later rows then come only from the binlog.
+func (s gapSite) run() {
+	s.t.Helper()
+	s.fixSite.run()
+	waitStatus(s.t, s.relay, "the snapshot has ended", func(st status.Status) bool {
+		return st.CaughtUp && st.Snapshot == nil
+	})
+}
+
 // emit commits a row for each letter, and deletes the row in the same transaction.
 func (s gapSite) emit(letters string) {
 	s.t.Helper()
@@ -358,6 +367,33 @@ func TestNarrowingARuleReportsItsWaitingRows(t *testing.T) {
 		s.fix(0, "is resolved", p.ID, "--yes", "--nothing-deleted")
 		s.expectValues("w")
 	})
+}
+
+// A stalled row of the snapshot keeps the checkpoint inside the snapshot, where the checkpoint cannot record a stall.
+//
+//tier:long
+func TestNarrowingARuleInAStalledSnapshotReportsItsNewestRow(t *testing.T) {
+	t.Parallel()
+	s := newGapSite(t)
+	s.exec("INSERT INTO kept (v, typo) VALUES ('s', 'x')")
+	s.withRules(", start: snapshot", s.rule("kept", ""), s.rule("moving", ""))
+	s.run()
+	s.listed(problem.TopicStalled)
+	s.exec("INSERT INTO moving (v, typo) VALUES ('w', 'x'); INSERT INTO moving (v) VALUES ('a')")
+	s.awaitValues("a")
+
+	narrowed := s.rule("moving", ", otherwise: ignore, when_not: {v: [w]}")
+	reload(t, s.relay, s.withRules(", start: snapshot", s.rule("kept", ""), narrowed), true)
+	sandbox.Require(t, s.kafka.CreateTopic(t.Context(), s.keptTopic+"x", 1, 0, nil))
+	p := s.listed(problem.PossibleLoss)
+	if p.Reason != string(loss.UnwatchedTable) || !strings.Contains(p.What, "(1 row)") {
+		t.Errorf("status lists %+v", p)
+	}
+
+	s.topic += "x"
+	sandbox.Require(t, s.kafka.CreateTopic(t.Context(), s.topic, 1, 0, nil))
+	s.fix(0, "is resolved", p.ID, "--yes")
+	s.expectValues("w")
 }
 
 //tier:long
