@@ -53,6 +53,15 @@ func (s *auditSite) run(args ...string) {
 	s.awaitAudit("has begun", func(a *status.Audit) bool { return !a.Since.IsZero() })
 }
 
+// awaitSnapshotEnd waits until later rows can only come from the binlog. The audit begins earlier than that, and a row
+// that is committed during a snapshot may be published twice.
+func (s *auditSite) awaitSnapshotEnd() {
+	s.t.Helper()
+	waitStatus(s.t, s.relay, "the snapshot has ended", func(st status.Status) bool {
+		return st.CaughtUp && st.Snapshot == nil
+	})
+}
+
 func (s *auditSite) awaitAudit(what string, ok func(*status.Audit) bool) (last status.Status) {
 	s.t.Helper()
 	waitStatus(s.t, s.relay, "the audit "+what, func(st status.Status) bool {

@@ -115,6 +115,7 @@ func TestAnUncleanElectionAfterTheAuditTakesOneFix(t *testing.T) {
 			c.site.options.Args = append(c.site.options.Args, "--set=source.start=snapshot")
 		}
 		c.site.run()
+		c.site.awaitSnapshotEnd()
 	}
 	publish([]string{"a1"}, []string{"q1"})
 	operateBroker(t, k.Broker(3).Stop)

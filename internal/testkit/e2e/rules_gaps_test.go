@@ -63,13 +63,11 @@ func (s gapSite) withRules(source string, rules ...string) string {
 	return s.configure(source, "tables: ["+strings.Join(rules, ", ")+"]")
 }
 
-// run starts a relay, and waits until its snapshot has read the tables. Later rows then come only from the binlog.
+// run starts a relay, and waits for the end of its snapshot.
 func (s gapSite) run() {
 	s.t.Helper()
 	s.fixSite.run()
-	waitStatus(s.t, s.relay, "the snapshot has ended", func(st status.Status) bool {
-		return st.CaughtUp && st.Snapshot == nil
-	})
+	s.awaitSnapshotEnd()
 }
 
 // emit commits a row for each letter, and deletes the row in the same transaction.
