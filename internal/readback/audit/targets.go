@@ -115,7 +115,8 @@ func (a *Auditor) addCurrentTarget(ctx context.Context, p *pass) error {
 	return nil
 }
 
-// addTarget stores the ends that p has just read as a target, and asks the relay to save a checkpoint.
+// addTarget adds the ends that p has just read as a target. The relay's next regular checkpoint stores the target. A
+// save of its own would only add to the binlog, because a target that is lost in a crash just makes one pass longer.
 func (a *Auditor) addTarget(p *pass) {
 	target := passTarget{At: p.began, Through: p.through, Position: p.position, Executed: p.executed,
 		TableEnds: map[string]cursor{}}
@@ -125,7 +126,6 @@ func (a *Auditor) addTarget(p *pass) {
 	}
 
 	a.withLock(func() { a.targets = thinTargets(append(a.targets, target), maxTargets) })
-	a.relay.Save()
 }
 
 // chooseTarget decides where the pass ends. It always adds a target for the present, which a retry can reuse. The pass

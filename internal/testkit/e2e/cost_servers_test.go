@@ -90,13 +90,18 @@ func TestATrickleOfRowsCostsTheServerLittle(t *testing.T) {
 		return !st.LastAckedAt.IsZero() && st.Checkpoint.SavedAt.After(st.LastAckedAt) && !st.Audit.Since.IsZero()
 	}
 	waitStatus(t, r, "the first row is saved", saved)
-	before, began := s.binlogSize(), time.Now()
-	s.record(func() {
-		for range 60 { // a whole period of the audit, whose saves would weigh too much in a shorter time
+	trickle := func(rows int) {
+		for range rows {
 			s.add("order", "next")
 			time.Sleep(time.Second)
 		}
-	})
+	}
+
+	// The audit requests several saves when it starts, and several for its pass once a minute. The measured minute begins
+	// between the two, so that it contains one whole pass and nothing of the start.
+	trickle(15)
+	before, began := s.binlogSize(), time.Now()
+	s.record(func() { trickle(60) })
 	heartbeats := int(time.Since(began) / (5 * time.Second))
 	if checks := s.count("argument LIKE 'SELECT CURRENT_USER()%'"); checks == 0 || checks > heartbeats+3 {
 		t.Errorf("the relay and its audit checked the server %d times in %d heartbeats", checks, heartbeats)
