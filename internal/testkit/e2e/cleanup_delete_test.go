@@ -10,7 +10,6 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/problem"
-	"outbox-relay/internal/status"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
 )
@@ -52,9 +51,7 @@ func TestSnapshotRowsAreDeletedOnlyAfterTheyAreReadBack(t *testing.T) {
 	s.addUnlogged("b")
 	s.First = "snapshot"
 	s.run(auditWaits)
-	waitStatus(t, s.relay, "the snapshot has ended", func(st status.Status) bool {
-		return st.CaughtUp && st.Snapshot == nil
-	})
+	s.awaitSnapshotEnd()
 	s.keeps("a,b", 2*time.Second)
 	stop(t, s.relay)
 
